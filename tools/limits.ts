@@ -15,7 +15,7 @@ const CAPACITIES: Readonly<Record<string, (limits: TableLimits) => number>> = {
   'IPv6 and WebTorrent peers': ({ pages6 }) => pages6 * layout.UNITS_PER_PAGE,
   'Allow and deny list entries together': ({ access }) => access,
   'Accounted peers, and sessions': layout.maxAccounts,
-  'Transfer feed lines': layout.transferFeedCapacity,
+  'Transfer feed lines': (limits) => limits.feedLines,
   'Hybrid torrents': layout.maxHybridPairs,
 }
 

@@ -3,7 +3,7 @@
 
 import { CLIENT_NAMES_BY_CODE, LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import { monotonicMs } from '../threads/state.ts'
-import { OUTCOME_NAMES, type OutcomeName } from './outcomes.ts'
+import { OUTCOME_NAMES, type Outcome, type OutcomeName } from './outcomes.ts'
 
 const PROTOCOL_NAMES = ['udp', 'multicast', 'http', 'rpc', 'websocket'] as const
 export const UDP = 0
@@ -48,7 +48,7 @@ export class RequestCounts {
   }
 
   /** `kind` is ANNOUNCE_REQUEST or SCRAPE_REQUEST. */
-  add(kind: number, protocol: number, outcome: number): void {
+  add(kind: number, protocol: number, outcome: Outcome): void {
     this.values[kind * COUNTS_PER_KIND + protocol * OUTCOME_COUNT + outcome]!++
   }
 

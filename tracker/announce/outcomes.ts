@@ -51,6 +51,30 @@ export const SHUTTING_DOWN = 16
 export const COMMIT_UNKNOWN = 17
 export const CONFIG_OUTDATED = 18
 
+export type Success = typeof SERVED | typeof COMMITTED | typeof SHED
+type PermanentFailure =
+  | typeof INVALID
+  | typeof NO_CLIENT_ADDRESS
+  | typeof DENIED_NETWORK
+  | typeof DENIED_ADDRESS
+  | typeof DENIED_TORRENT
+  | typeof UNAUTHORIZED
+type TemporaryFailure =
+  | typeof RATE_LIMITED
+  | typeof PEER_LIMIT
+  | typeof CANNOT_STORE
+  | typeof BUSY
+  | typeof NO_LEADER
+  | typeof SHARD_UNAVAILABLE
+  | typeof EXPIRED
+  | typeof SHUTTING_DOWN
+  | typeof COMMIT_UNKNOWN
+  | typeof CONFIG_OUTDATED
+export type Outcome = Success | PermanentFailure | TemporaryFailure
+/** What the pipeline returns: an outcome, or one of the steps below. */
+export type PipelineResult =
+  Outcome | typeof ADMITTED | typeof AWAIT_LEASE | typeof AWAIT_COMMIT | typeof FORWARD | typeof RETRY_READ
+
 /** Step: the request has passed the checks so far. */
 export const ADMITTED = 32
 /** Step: keep the request until this replica has a read lease, then submit it again. */
@@ -63,16 +87,16 @@ export const FORWARD = 35
 export const RETRY_READ = 36
 
 /** True if the client gets counts and peers. */
-export function isSuccess(result: number): boolean {
+export function isSuccess(result: PipelineResult): result is Success {
   return result <= SHED
 }
 
-export function isOutcome(result: number): boolean {
+export function isOutcome(result: PipelineResult): result is Outcome {
   return result < ADMITTED
 }
 
 /** True if the same request may succeed soon. */
-export function isTemporaryFailure(outcome: number): boolean {
+export function isTemporaryFailure(outcome: Outcome): boolean {
   return outcome >= RATE_LIMITED
 }
 

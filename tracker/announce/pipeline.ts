@@ -22,25 +22,19 @@ import * as change from '../swarm/table/change.ts'
 import { ClientFilter, hasClientLists } from '../swarm/table/client-lists.ts'
 import type { DeniedNetworks } from '../swarm/table/networks.ts'
 import type { Store } from '../swarm/table/store.ts'
-import { APPLIED, MOVED, REFUSED } from '../threads/outcome.ts'
+import { APPLIED, type ChangeCommitResult, MOVED, REFUSED } from '../threads/outcome.ts'
 import type { WordRing } from '../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../threads/state.ts'
 import { Authenticator } from './auth/authenticator.ts'
-import {
-  AUTH_ACCEPTED,
-  AUTH_FAILURE_MESSAGES,
-  CLIENT_NOT_ALLOWED,
-  DOWNLOAD_NOT_ALLOWED,
-  MISSING_CREDENTIAL,
-} from './auth/rejections.ts'
+import { AUTH_FAILURE_MESSAGES, AUTH_FAILURES, type AuthFailure } from './auth/rejections.ts'
 import { RequestCounts } from './counts.ts'
+import type { Outcome, PipelineResult, Success } from './outcomes.ts'
 import * as outcomes from './outcomes.ts'
-import { ChangeAdmission, COMMIT_CHANGE, REJECT_CHANGE } from './ratelimit/admission.ts'
+import { ChangeAdmission } from './ratelimit/admission.ts'
 import { LonelyPeerIntervals } from './ratelimit/lonely-peers.ts'
 import type { AnnounceRequest } from './request.ts'
 
-const { ANNOUNCE_DENIED, ANNOUNCE_NO_UPDATE, ANNOUNCE_READ_CONFLICT, ANNOUNCE_RENEWS_TIMESTAMP } = announces
-const { BOGON_ADDRESS, PUBLIC_ADDRESS, classifyIpv4Address, classifyIpv6Address } = addresses
+const { BOGON_ADDRESS, PUBLIC_ADDRESS, classifyAddress } = addresses
 const { CHANGE_INFO_HASH_OFFSET, CHANGE_PEER_DETAILS_OFFSET } = change
 const { HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, isWebPeer } = change
 const { ADMITTED, FORWARD, RETRY_READ, SERVED, SHED } = outcomes
@@ -89,7 +83,7 @@ export class AnnouncePipeline {
   private readonly control: Control
   private readonly storesPeerDetails: boolean
   private lastIntervalSeconds = 0
-  private lastAuthFailure = AUTH_ACCEPTED
+  private lastAuthFailure: AuthFailure = 'invalid credential'
   private nowMs = 0
   private normalIntervalSeconds = 0
   private jitterState: number
@@ -120,15 +114,17 @@ export class AnnouncePipeline {
   }
 
   /** After UNAUTHORIZED, the reason (auth/rejections.ts). */
-  get authFailure(): number {
+  get authFailure(): AuthFailure {
     return this.lastAuthFailure
   }
 
   /**
-   * Takes over the outcome of another shard's pipeline. `detail` is its `intervalSeconds` or `authFailure`.
+   * Takes over the outcome of another shard's pipeline. `detail` is its `intervalSeconds` or `authFailure`
+   * code.
    */
-  adoptForwardedOutcome(outcome: number, detail: number): void {
-    if (outcome === outcomes.UNAUTHORIZED) this.lastAuthFailure = detail
+  adoptForwardedOutcome(outcome: Outcome, detail: number): void {
+    if (outcome === outcomes.UNAUTHORIZED)
+      this.lastAuthFailure = AUTH_FAILURES[detail] ?? 'invalid credential'
     else if (outcomes.isSuccess(outcome)) this.lastIntervalSeconds = detail
   }
 
@@ -172,7 +168,12 @@ export class AnnouncePipeline {
    * Checks a request for the `count` info_hashes at hashes[at]. Returns ADMITTED, AWAIT_LEASE or a failure.
    * A replica of a sharded cluster admits requests without a lease, because it can forward them.
    */
-  admit(request: AnnounceRequest, hashes: Int32Array, at: number, count: number): number {
+  admit(
+    request: AnnounceRequest,
+    hashes: Int32Array,
+    at: number,
+    count: number,
+  ): Outcome | typeof ADMITTED | typeof outcomes.AWAIT_LEASE {
     if (this.rejectsNewRequests) return outcomes.SHUTTING_DOWN
     if (this.isExpired(request.arrivedMs)) return outcomes.EXPIRED
     if (!this.hasLease && !this.routes.isSharded) return outcomes.AWAIT_LEASE
@@ -188,14 +189,14 @@ export class AnnouncePipeline {
         ? authenticator.reauthenticateChange(request.words, request.at)
         : authenticator.authenticate(credential, hashes, at, count)
     if (credential !== null) this.credentialNumber = authenticator.lastAdmittedCredentialId
-    if (verdict === AUTH_ACCEPTED) return ADMITTED
-    if (verdict === MISSING_CREDENTIAL && request.mayLeaveWithoutPasskey) return ADMITTED
+    if (verdict === 'accepted') return ADMITTED
+    if (verdict === 'missing credential' && request.mayLeaveWithoutPasskey) return ADMITTED
     // Without a lease, this replica may not know the newest passkeys.
     return this.hasLease ? this.unauthorized(verdict) : outcomes.NO_LEADER
   }
 
   /** Returns an outcome, or the step AWAIT_LEASE, AWAIT_COMMIT, FORWARD or RETRY_READ. */
-  announce(request: AnnounceRequest): number {
+  announce(request: AnnounceRequest): Exclude<PipelineResult, typeof ADMITTED> {
     const { announcer, routes } = this
     const { words, at } = request
     const hashAt = at + CHANGE_INFO_HASH_OFFSET
@@ -215,25 +216,25 @@ export class AnnouncePipeline {
       if (!this.hasLease || !routes.serves(slot)) return FORWARD
       routes.countRequest(slot, words, hashAt)
     }
-    if (this.isClientDenied(words, at)) return this.unauthorized(CLIENT_NOT_ALLOWED)
+    if (this.isClientDenied(words, at)) return this.unauthorized('client denied')
     if (request.mayLeaveWithoutPasskey && this.authenticator.lacksRequiredPasskey(words[at]!)) {
       if (!this.selectPeers(request)) return outcomes.BUSY
-      if (!announcer.isClientInSwarm) return this.unauthorized(MISSING_CREDENTIAL)
+      if (!announcer.isClientInSwarm) return this.unauthorized('missing credential')
     }
     const { numwant, families, peers, peersAt, peerHandles } = request
     const decision = announcer.announce(words, at, numwant, families, peers, peersAt, peerHandles)
     // The slot may have moved while its swarm was read.
     if (slot >= 0 && !routes.serves(slot)) return FORWARD
 
-    if (decision === ANNOUNCE_DENIED) return this.deny(outcomes.DENIED_TORRENT)
-    if (decision === ANNOUNCE_RENEWS_TIMESTAMP) this.queuePeerRefresh(announcer.encodedPeerRefresh)
-    else if (decision === ANNOUNCE_READ_CONFLICT && request.mayRetryRead) return RETRY_READ
-    else if (decision !== ANNOUNCE_NO_UPDATE) return this.admitChange(request)
+    if (decision === 'denied') return this.deny(outcomes.DENIED_TORRENT)
+    if (decision === 'refresh') this.queuePeerRefresh(announcer.encodedPeerRefresh)
+    else if (decision === 'read conflict' && request.mayRetryRead) return RETRY_READ
+    else if (decision !== 'no update') return this.admitChange(request)
     return this.succeed(request, SERVED)
   }
 
   /** Decides whether an announce that may change its swarm is committed. */
-  private admitChange(request: AnnounceRequest): number {
+  private admitChange(request: AnnounceRequest): Outcome | typeof RETRY_READ | typeof outcomes.AWAIT_COMMIT {
     const { servingState, commitQueue } = this.options
     const { words, at, address, addressAt, isIpv6 } = request
     if (change.hasPortZero(words[at]!) && !this.announcer.needsCommitWithoutPort(words, at))
@@ -243,11 +244,10 @@ export class AnnouncePipeline {
       return outcomes.CONFIG_OUTDATED
     const verdict =
       this.admission?.decide(words, at, address[addressAt]!, isIpv6 ? address[addressAt + 1]! : 0, isIpv6) ??
-      COMMIT_CHANGE
+      'commit'
     // Shedding a browser's join would save nothing, because its replica stores missing peers again.
-    if (verdict === REJECT_CHANGE || (verdict !== COMMIT_CHANGE && isWebPeer(words[at]!)))
-      return outcomes.RATE_LIMITED
-    if (verdict !== COMMIT_CHANGE) return this.serveWithoutChange(request, SHED)
+    if (verdict === 'reject' || (verdict !== 'commit' && isWebPeer(words[at]!))) return outcomes.RATE_LIMITED
+    if (verdict !== 'commit') return this.serveWithoutChange(request, SHED)
     if (servingState.diskFull) return outcomes.CANNOT_STORE
     return commitQueue.usedSlotCount < commitQueue.capacity ? outcomes.AWAIT_COMMIT : outcomes.BUSY
   }
@@ -256,7 +256,10 @@ export class AnnouncePipeline {
    * Finishes an announce whose commit has this result (threads/outcome.ts). Returns an outcome, or the step
    * FORWARD or RETRY_READ.
    */
-  afterCommit(request: AnnounceRequest, commitResult: number): number {
+  afterCommit(
+    request: AnnounceRequest,
+    commitResult: ChangeCommitResult,
+  ): Outcome | typeof FORWARD | typeof RETRY_READ {
     const { announcer } = this
     const { words, at } = request
     if (this.isExpired(request.arrivedMs)) return outcomes.COMMIT_UNKNOWN
@@ -272,12 +275,12 @@ export class AnnouncePipeline {
     const verdict =
       this.checksCredentials && !this.isDownloadDenied(words, at)
         ? this.authenticator.resultAfterCommit(words, at, announcer.isClientInSwarm)
-        : AUTH_ACCEPTED
-    return verdict === AUTH_ACCEPTED ? this.succeed(request, outcomes.COMMITTED) : this.unauthorized(verdict)
+        : 'accepted'
+    return verdict === 'accepted' ? this.succeed(request, outcomes.COMMITTED) : this.unauthorized(verdict)
   }
 
   /** Builds the response to an announce that is not stored. Returns `outcome`, BUSY or RETRY_READ. */
-  serveWithoutChange(request: AnnounceRequest, outcome: number): number {
+  serveWithoutChange(request: AnnounceRequest, outcome: Success): Outcome | typeof RETRY_READ {
     if (this.selectPeers(request)) return this.succeed(request, outcome)
     return request.mayRetryRead ? RETRY_READ : outcomes.BUSY
   }
@@ -316,8 +319,8 @@ export class AnnouncePipeline {
   }
 
   /** Returns the text that tells the client of `request` why it failed. INVALID has none. */
-  failureMessage(request: AnnounceRequest, outcome: number): string {
-    if (outcome === outcomes.UNAUTHORIZED) return AUTH_FAILURE_MESSAGES[this.lastAuthFailure]!
+  failureMessage(request: AnnounceRequest, outcome: Outcome): string {
+    if (outcome === outcomes.UNAUTHORIZED) return AUTH_FAILURE_MESSAGES[this.lastAuthFailure]
     if (outcome !== outcomes.DENIED_ADDRESS) return outcomes.FAILURE_MESSAGES[outcome]!
     const { address, addressAt, isIpv6 } = request
     const words = [...address.subarray(addressAt, addressAt + 4)]
@@ -335,7 +338,7 @@ export class AnnouncePipeline {
     const { address, addressAt, isIpv6, words, at, arrivedMs } = request
     this.requestCounts.addPrivateAnnounce(
       address[addressAt + (isIpv6 ? 3 : 0)]!,
-      words[at]! >>> 16,
+      change.networkPortOf(words[at]!),
       words[at + CHANGE_PEER_DETAILS_OFFSET]!,
       words[at + CHANGE_PEER_DETAILS_OFFSET + 1]!,
       arrivedMs,
@@ -350,9 +353,9 @@ export class AnnouncePipeline {
   }
 
   /** Chooses the interval, and returns `outcome`. Returns a failure for a leecher that may not download. */
-  private succeed({ words, at }: AnnounceRequest, outcome: number): number {
+  private succeed({ words, at }: AnnounceRequest, outcome: Success): Outcome {
     if (this.checksCredentials) {
-      if (this.isDownloadDenied(words, at)) return this.unauthorized(DOWNLOAD_NOT_ALLOWED)
+      if (this.isDownloadDenied(words, at)) return this.unauthorized('download denied')
       // A client with port 0 takes no place under a peer limit, but could use outgoing connections.
       if (change.hasPortZero(words[at]!) && this.authenticator.hasPeerLimit(words, at)) {
         this.announcer.ipv4PeersWritten = 0
@@ -379,13 +382,13 @@ export class AnnouncePipeline {
     return seconds - (((random >>> 16) * ((seconds / 10) | 0)) >>> 16)
   }
 
-  private unauthorized(reason: number): number {
+  private unauthorized(reason: AuthFailure): Outcome {
     this.lastAuthFailure = reason
     return this.deny(outcomes.UNAUTHORIZED)
   }
 
   /** Returns a permanent failure, unless shard 0 may have granted access that this shard does not know of. */
-  private deny(outcome: number): number {
+  private deny(outcome: Outcome): Outcome {
     const { routes } = this
     if (routes.localShard === CONFIG_SHARD) return outcome
     // Shard 0 stops waiting for a shard as soon as it is removed, so a lease must not last until then.
@@ -397,8 +400,6 @@ export class AnnouncePipeline {
   }
 }
 
-function addressClassOf({ address, addressAt: at, isIpv6 }: AnnounceRequest): number {
-  return isIpv6
-    ? classifyIpv6Address(address[at]!, address[at + 1]!, address[at + 2]!, address[at + 3]!)
-    : classifyIpv4Address(address[at]!)
+function addressClassOf({ address, addressAt, isIpv6 }: AnnounceRequest): number {
+  return classifyAddress(address, addressAt, isIpv6)
 }

@@ -1,11 +1,8 @@
 // A decoded request, as the front ends pass it to the pipeline. Each front end reuses one instance.
 
+import { IPV4_PEERS, IPV6_PEERS } from '../swarm/queries/announce.ts'
 import { CHANGE_ADDRESS_OFFSET } from '../swarm/table/change.ts'
 import type { PresentedCredential } from './auth/presented-credential.ts'
-
-/** Bit masks that select the address families of the peers in a response. */
-export const IPV4_PEERS = 1
-export const IPV6_PEERS = 2
 
 export class AnnounceRequest {
   /**

@@ -15,17 +15,12 @@ import { decodeIdentity, nextBootstrapStep } from '../replica/membership/bootstr
 import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
 import { backupOf } from '../swarm/backup/fixtures/backup.ts'
 import { BatchWriter, batchEntry, bootstrapEntry, replaceSwarmsEntry } from '../swarm/entries/entry.ts'
-import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
+import { CONTROL } from '../swarm/records/control.ts'
+import { TORRENT } from '../swarm/records/torrent.ts'
 import type { BootstrapRecord } from '../swarm/table/bootstrap-record.ts'
 import { MAX_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
-import {
-  CTRL_CONNECTION_ID_KEYS_OFFSET,
-  CTRL_COUNTERS_OFFSET,
-  CTRL_HASH_KEY_OFFSET,
-  TORRENT_RECORD_WORDS,
-  tableLimitsForMemory,
-} from '../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import { allocateTableBuffers, Store } from '../swarm/table/store.ts'
 import { readLiveTable } from './backup.ts'
@@ -123,19 +118,19 @@ test('a restored backup starts a new cluster with the same peers, a new ID and n
   const restored = newSwarmStateMachine()
   await restoreSnapshot(taken, restored.machine)
   const wordsAt = (at: number, count: number) => [...restored.store.controlWords.subarray(at, at + count)]
-  assert.equal(clusterIdOf(restored.store), identity.clusterId)
-  assert.deepEqual(wordsAt(CTRL_CONNECTION_ID_KEYS_OFFSET, 5), [...idKey, 0, 0, 0])
+  assert.equal(restored.store.clusterId, identity.clusterId)
+  assert.deepEqual(wordsAt(CONTROL.offsets.connectionIdKey, 5), [...idKey, 0, 0, 0])
   assert.deepEqual(restored.swarm.lastBatch(MEMBER_ID), { incarnation: 0, number: 0 })
   assert.deepEqual(
     restored.machine.directory.members.map((m) => [m.id, m.name, m.address]),
     [[identity.memberId, 'r0', 'r0.example:5560']],
   )
-  assert.equal(restored.store.controlWords[CTRL_COUNTERS_OFFSET], 300)
+  assert.equal(restored.store.readCounter('joins'), 300)
   assert.equal(restored.store.clusterVersion, MAX_CLUSTER_VERSION)
-  assert.deepEqual(wordsAt(CTRL_HASH_KEY_OFFSET, 4), hashKey)
+  assert.deepEqual(wordsAt(CONTROL.offsets.hashKey, 4), hashKey)
   assert.equal(restored.store.peerCount, store.peerCount)
   assert.equal(restored.store.torrentCount, store.torrentCount)
-  for (let k = 0; k < store.torrentCount * TORRENT_RECORD_WORDS; k += TORRENT_RECORD_WORDS)
+  for (let k = 0; k < store.torrentCount * TORRENT.wordCount; k += TORRENT.wordCount)
     assert.ok(
       restored.store.findTorrentOffset(store.torrentRecords, k) >= 0,
       'each torrent is found under the new hash key',

@@ -17,7 +17,7 @@ import {
   findChunkError,
   RECORD_KINDS,
 } from '../swarm/backup/records.ts'
-import { toBytes, toWords } from '../swarm/slots/commands.ts'
+import { toBytes, toWords } from '../swarm/records/record.ts'
 import { RestoreChunkValidator } from '../swarm/snapshot/restore-chunks.ts'
 
 const SHA256_DIGEST_BYTES = 32

@@ -3,13 +3,13 @@
 // changes are validated later, deterministically, when they are applied.
 
 import {
-  BATCH_PART_HEADER_WORDS,
-  MEMBER_BATCH_HEADER_WORDS,
   PART_TYPE_PEER_CHANGES,
   PART_TYPE_PEER_REFRESHES,
   PART_TYPE_PUBLICATIONS,
 } from '../swarm/entries/entry.ts'
 import { areValidPackedRefreshes } from '../swarm/entries/refreshes.ts'
+import { BATCH_PART, MEMBER_BATCH } from '../swarm/records/entry.ts'
+import { toBytes, toWords } from '../swarm/records/record.ts'
 import { loggedRecordWordCount } from '../swarm/table/change.ts'
 import { publicationRecordWordCount } from '../swarm/table/publications.ts'
 
@@ -23,50 +23,43 @@ export function findBatchFormatError(
   incarnation: number,
   number: number,
 ): string | null {
-  const words = section.length >>> 2
-  if (section.length % 4 !== 0 || words < MEMBER_BATCH_HEADER_WORDS)
+  const words = toWords(section)
+  if (section.length % 4 !== 0 || words.length < MEMBER_BATCH.wordCount)
     return 'the batch is shorter than its header, or its length is not a multiple of 4 bytes'
-  const view = new DataView(section.buffer, section.byteOffset, section.byteLength)
-  const word = (at: number): number => view.getInt32(at * 4, true)
-  if ((word(0) >>> 0) + word(1) * 2 ** 32 !== member) return 'wrong member ID'
-  if (word(2) !== incarnation || word(3) !== (number | 0)) return 'wrong incarnation or batch number'
-  if (word(4) !== words) return 'the batch length does not match its header'
-  let at = MEMBER_BATCH_HEADER_WORDS
-  for (let part = word(5); part > 0; part--) {
-    if (at + BATCH_PART_HEADER_WORDS > words) return 'the batch has fewer parts than its header declares'
-    const end = at + BATCH_PART_HEADER_WORDS + word(at + 3)
-    if (word(at + 3) < 0 || end > words) return 'a part extends past the end of the batch'
-    const error = findBatchPartError(section, word, at, end)
+  const batch = MEMBER_BATCH.over(words)
+  if (batch.member !== member) return 'wrong member ID'
+  if (batch.incarnation !== incarnation || batch.number !== (number | 0))
+    return 'wrong incarnation or batch number'
+  if (batch.totalWords !== words.length) return 'the batch length does not match its header'
+  if (batch.partCount < 0) return 'the batch header declares a negative number of parts'
+  let at = MEMBER_BATCH.wordCount
+  for (let left = batch.partCount; left > 0; left--) {
+    const payload = at + BATCH_PART.wordCount
+    if (payload > words.length) return 'the batch has fewer parts than its header declares'
+    const { type, count, payloadWords } = BATCH_PART.over(words, at)
+    at = payload + payloadWords
+    if (payloadWords < 0 || at > words.length) return 'a part extends past the end of the batch'
+    const error = findPayloadError(type, count, words.subarray(payload, at))
     if (error !== null) return error
-    at = end
   }
-  if (word(5) < 0) return 'the batch header declares a negative number of parts'
-  return at === words ? null : 'the batch has extra data after its last part'
+  return at === words.length ? null : 'the batch has extra data after its last part'
 }
 
-/**
- * Validates one part of a batch, in the 32-bit words [part, end): a header, then peer refreshes, swarm table
- * changes or torrent publications. Returns the problem, or null if there is none.
- */
-function findBatchPartError(
-  section: Uint8Array,
-  word: (at: number) => number,
-  part: number,
-  end: number,
-): string | null {
-  const what = word(part) >>> 16
-  const count = word(part + 2)
-  let at = part + BATCH_PART_HEADER_WORDS
-  if (what === PART_TYPE_PEER_REFRESHES)
-    return areValidPackedRefreshes(section.subarray(at * 4, end * 4), count)
+/** Validates the `count` refreshes, changes or publications of a part. Returns the problem, or null. */
+function findPayloadError(type: number, count: number, payload: Int32Array): string | null {
+  if (type === PART_TYPE_PEER_REFRESHES)
+    return areValidPackedRefreshes(toBytes(payload), count)
       ? null
       : 'the declared number of peer refreshes does not match the data'
-  if (what !== PART_TYPE_PEER_CHANGES && what !== PART_TYPE_PUBLICATIONS)
+  if (type !== PART_TYPE_PEER_CHANGES && type !== PART_TYPE_PUBLICATIONS)
     return 'the batch has a part of an unknown type'
-  const wordsOf = what === PART_TYPE_PEER_CHANGES ? loggedRecordWordCount : publicationRecordWordCount
+  let at = 0
   for (let i = 0; i < count; i++) {
-    if (at >= end) return 'a part of the batch has fewer changes than it declares'
-    at += wordsOf(word(at))
+    if (at >= payload.length) return 'a part of the batch has fewer changes than it declares'
+    at +=
+      type === PART_TYPE_PEER_CHANGES
+        ? loggedRecordWordCount(payload[at]!)
+        : publicationRecordWordCount(payload, at)
   }
-  return at === end && count >= 0 ? null : 'the declared number of changes does not match the data'
+  return at === payload.length && count >= 0 ? null : 'the declared number of changes does not match the data'
 }

@@ -23,7 +23,6 @@ import { SnapshotTransfers } from '../replica/snapshot/streams.ts'
 import { type Frame, PROBE_FRAME } from '../replica/transport/frames/frame.ts'
 import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts'
 import { bootstrapEntry } from '../swarm/entries/entry.ts'
-import { clusterIdOf } from '../swarm/machine/apply.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'
 import type { BootstrapRecord } from '../swarm/table/bootstrap-record.ts'
 import { allocateTableBuffers, Store } from '../swarm/table/store.ts'
@@ -90,7 +89,7 @@ export async function createComponents(
     allocateTableBuffers(bootstrapRecord.limits, process.arch === 'x64', reservedMiB),
   )
   let wasBootstrapped = false
-  const isBootstrapped = (): boolean => (wasBootstrapped ||= clusterIdOf(swarmTable) !== '')
+  const isBootstrapped = (): boolean => (wasBootstrapped ||= swarmTable.clusterId !== '')
   // `swarm`, `feed` and `member` refer to each other, but only in callbacks that run after all three exist.
   const swarmMachine = new SwarmMachine(
     swarmTable,

@@ -8,8 +8,9 @@
 import { writeSync } from 'node:fs'
 import type { ChangeFeed, FeedBatch } from '../replica/batches/feed.ts'
 import type { BatchId } from '../replica/transport/frames/frame-body.ts'
-import { BatchWriter, batchEntry, MEMBER_BATCH_HEADER_WORDS } from '../swarm/entries/entry.ts'
+import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../swarm/machine/machine.ts'
+import { MEMBER_BATCH } from '../swarm/records/entry.ts'
 import { type BatchDelay, idleBatchDelay, nextBatchAtMs, nextBatchDelay } from '../threads/batch-delay.ts'
 import {
   APPLIED,
@@ -207,7 +208,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   }
 
   encodeEmptyBatch(number: number): Uint8Array {
-    const writer = new BatchWriter(MEMBER_BATCH_HEADER_WORDS * 4)
+    const writer = new BatchWriter(MEMBER_BATCH.wordCount * 4)
     writer.beginBatch(this.options.memberId, this.options.incarnation, number)
     return writer.bytes()
   }

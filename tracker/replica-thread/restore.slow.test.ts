@@ -9,8 +9,13 @@ import { bootstrappedStore, TestSite } from '../swarm/accounting/fixtures/site.t
 import { type Backup, backupOf, mergedBackupOf } from '../swarm/backup/fixtures/backup.ts'
 import { accessListChangeEntry, settingsEntry } from '../swarm/entries/entry.ts'
 import { accessListStatus, DENY_LIST } from '../swarm/table/access.ts'
-import { TORRENT_DOWNLOAD_COUNT_OFFSET, tableLimitsForMemory } from '../swarm/table/layout.ts'
-import { encodePublicationRecord, readPublication, writePublication } from '../swarm/table/publications.ts'
+import { tableLimitsForMemory } from '../swarm/table/layout.ts'
+import {
+  encodePublicationRecord,
+  PUBLICATION_RECORD,
+  readPublication,
+  writePublication,
+} from '../swarm/table/publications.ts'
 import type { Store } from '../swarm/table/store.ts'
 import { encodeBackup, writeBackup } from './backup-file.ts'
 import { loadBackupFile } from './restore.ts'
@@ -57,7 +62,7 @@ test('a backup with too many peers is restored without them, and keeps everythin
   writePublication(
     source.store,
     offsetOf(source.store, 3),
-    encodePublicationRecord(new Uint8Array(20), metadata),
+    PUBLICATION_RECORD.over(encodePublicationRecord(new Uint8Array(20), metadata)),
     0,
   )
   const { site, warnings } = await restore(t, backupOf(source.store, true), SMALLEST_TABLE_BYTES)
@@ -111,7 +116,7 @@ test('a backup is rejected if its completion counts do not fit', async (t) => {
   const { tableWriter } = source.applier
   for (let i = 0; i < 2000; i++) {
     const k = tableWriter.createTorrent(Int32Array.of(Math.imul(i, 0x9e3779b1), 0, 0, 0, 0), 0)
-    source.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET] = 1
+    source.store.editTorrent(k).downloadCount = 1
   }
   await assert.rejects(restore(t, backupOf(source.store), SMALLEST_TABLE_BYTES), /even without its peers/)
 })

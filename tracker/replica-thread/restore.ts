@@ -16,7 +16,7 @@ import {
 import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'
 import { emptyClusterFor, importBackup, type NewCluster, type RenewablePart } from '../swarm/backup/import.ts'
 import { type BackupHeader, RECORD_WORDS } from '../swarm/backup/records.ts'
-import { toWords } from '../swarm/slots/commands.ts'
+import { toWords } from '../swarm/records/record.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { describeMissingShards, openBackupFile, verifyBackupFile } from './backup-file.ts'
 import type { ReplicaOptions } from './messages.ts'

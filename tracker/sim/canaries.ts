@@ -6,7 +6,7 @@ import type { LogStore } from '../replica/log/log.ts'
 import type { ReplicaComponents } from '../replica-thread/components.ts'
 import type { ReplicaHost } from '../replica-thread/host.ts'
 import type { ReplicaOptions } from '../replica-thread/messages.ts'
-import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from '../swarm/queries/announce.ts'
+import { type AnnounceDecision, Announcer } from '../swarm/queries/announce.ts'
 import {
   CHANGE_INFO_HASH_OFFSET,
   CHANGE_KIND_MASK,
@@ -171,11 +171,11 @@ export function announcerWithInjectedBug(canary: InjectedBug | null, store: Stor
  * committed, which is wrong on a lagging follower.
  */
 class CommitSkippingAnnouncer extends Announcer {
-  override announce(...args: Parameters<Announcer['announce']>): number {
+  override announce(...args: Parameters<Announcer['announce']>): AnnounceDecision {
     const [words, at] = args
     const word0 = words[at]!
     const plain = word0 & ~(CHANGE_KIND_MASK | COMPLETED_EVENT_FLAG | STARTED_EVENT_FLAG)
-    const asIf = (other: number): number => {
+    const asIf = (other: number) => {
       words[at] = other
       const what = super.announce(...args)
       words[at] = word0
@@ -183,12 +183,12 @@ class CommitSkippingAnnouncer extends Announcer {
     }
     if ((word0 & CHANGE_KIND_MASK) !== KIND_REMOVE_PEER) return asIf(plain | KIND_PUT_PEER)
     if (
-      asIf(plain | KIND_PUT_PEER) !== ANNOUNCE_NEEDS_COMMIT ||
-      asIf((plain | KIND_PUT_PEER) ^ SEEDER_FLAG) !== ANNOUNCE_NEEDS_COMMIT
+      asIf(plain | KIND_PUT_PEER) !== 'needs commit' ||
+      asIf((plain | KIND_PUT_PEER) ^ SEEDER_FLAG) !== 'needs commit'
     )
-      return ANNOUNCE_NEEDS_COMMIT
+      return 'needs commit'
     this.scrape(words, at + CHANGE_INFO_HASH_OFFSET)
     this.ipv4PeersWritten = this.ipv6PeersWritten = 0
-    return ANNOUNCE_NO_UPDATE
+    return 'no update'
   }
 }

@@ -6,12 +6,10 @@ import { crc32 } from 'node:zlib'
 import { identityTagOfRecord } from '../swarm/accounting/announce.ts'
 import {
   BATCH_ENTRY_KIND,
-  BATCH_PART_HEADER_WORDS,
-  LOG_ENTRY_HEADER_WORDS,
-  MEMBER_BATCH_HEADER_WORDS,
   REPLACE_SWARMS_ENTRY_KIND,
   RESTORE_CHUNK_ENTRY_KIND,
 } from '../swarm/entries/entry.ts'
+import { BATCH_ENTRY, BATCH_PART, MEMBER_BATCH } from '../swarm/records/entry.ts'
 import { type ModelSwarm, SwarmReferenceModel } from '../swarm/reference-model.ts'
 import {
   CHANGE_KIND_MASK,
@@ -81,8 +79,8 @@ export function decodeHistoryEntry(index: number, term: number, data: Uint8Array
   const words = new Int32Array(data.slice().buffer, 0, data.length >>> 2)
   const clusterTimeMs = (words[1]! >>> 0) + words[2]! * 2 ** 32
   const memberBatches: DecodedMemberBatch[] = []
-  let at = LOG_ENTRY_HEADER_WORDS
-  const kind = words.length < LOG_ENTRY_HEADER_WORDS ? 0 : words[0]! & 0xff
+  let at = BATCH_ENTRY.wordCount
+  const kind = words.length < BATCH_ENTRY.wordCount ? 0 : words[0]! & 0xff
   const count = kind === BATCH_ENTRY_KIND ? words[3]! : 0
   for (let n = 0; n < count; n++, at += words[at + 4]!) memberBatches.push(decodeMemberBatch(words, at))
   const restoreChunk =
@@ -105,14 +103,14 @@ export function decodeHistoryEntry(index: number, term: number, data: Uint8Array
 
 function decodeMemberBatch(words: Int32Array, at: number): DecodedMemberBatch {
   const changes: DecodedPeerChange[] = []
-  let o = at + MEMBER_BATCH_HEADER_WORDS
+  let o = at + MEMBER_BATCH.wordCount
   for (let part = 0; part < words[at + 5]!; part++) {
     const isChanges = words[o]! >>> 16 === 0
     const first = words[o + 1]!
     const count = words[o + 2]!
-    const end = o + BATCH_PART_HEADER_WORDS + words[o + 3]!
+    const end = o + BATCH_PART.wordCount + words[o + 3]!
     if (isChanges)
-      for (let i = 0, c = o + BATCH_PART_HEADER_WORDS; i < count; i++, c += loggedRecordWordCount(words[c]!))
+      for (let i = 0, c = o + BATCH_PART.wordCount; i < count; i++, c += loggedRecordWordCount(words[c]!))
         if (!isBrowserChange(words[c]!)) changes.push(decodeChange(words, c, (first + i) | 0))
     o = end
   }

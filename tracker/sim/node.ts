@@ -67,6 +67,8 @@ const TABLE_LIMITS: TableLimits = {
   pagesTags: 64,
   directoryWords: 4096,
   access: 16,
+  publications: 1024,
+  feedLines: 1024,
   details: false,
 }
 /** The `--id` that an initial member requests, by its name. The values are chosen to conflict. */

@@ -3,7 +3,7 @@
 // the restore. Each record is sent as its own chunk, so that a restore has many.
 
 import { replaceSwarmsEntry, restoreChunkEntry } from '../swarm/entries/entry.ts'
-import { restoreChunksOf, torrentRecordWordCount } from '../swarm/snapshot/restore-chunks.ts'
+import { restoreChunksOf, torrentRecordsOf, wholeRecordOf } from '../swarm/snapshot/restore-chunks.ts'
 import type { Leader } from './host.ts'
 
 export class SimulatedBackupRestores {
@@ -38,8 +38,5 @@ async function proposeRestore(leader: Leader, chunks: readonly Int32Array[]): Pr
 
 /** Splits a chunk of backup data into one chunk per torrent record. */
 function splitChunkIntoRecords(chunk: Int32Array): Int32Array[] {
-  const found: Int32Array[] = []
-  for (let at = 0; at < chunk.length; at += torrentRecordWordCount(chunk, at))
-    found.push(chunk.slice(at, at + torrentRecordWordCount(chunk, at)))
-  return found
+  return Array.from(torrentRecordsOf(chunk), (record) => wholeRecordOf(record).slice())
 }

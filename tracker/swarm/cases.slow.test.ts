@@ -58,7 +58,13 @@ import { encodePublicationRecord, readPublication } from './table/publications.t
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { allocateTableBuffers, Store } from './table/store.ts'
 
-const ANNOUNCE_RESULT_NAMES = ['none', 'refresh', 'change', 'denied', 'busy']
+const ANNOUNCE_RESULT_NAMES = {
+  'no update': 'none',
+  refresh: 'refresh',
+  'needs commit': 'change',
+  denied: 'denied',
+  'read conflict': 'busy',
+}
 const RECORD_WORDS = 24
 
 type PeerCommandLine = {
@@ -308,7 +314,7 @@ class CaseRunner {
         optionArgs,
       )
       if (kind !== 'refresh') changes.push(words)
-      else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 1)
+      else if (this.announcer.announce(words, 0, 0, 1, new Uint16Array(900), 0) === 'refresh')
         refreshes.push(this.announcer.encodedPeerRefresh)
     }
     for (const s of swarms) this.seenSwarmNames.add(s)
@@ -358,7 +364,7 @@ class CaseRunner {
     const self = { id: integerOption(c, 'member', 7), incarnation: integerOption(c, 'incarnation', 1) }
     const a = new WebAnnouncer(this.store, 1, self)
     const what = a.announce(words, 0, integerOption(c, 'want', 10))
-    if (what >= 2) return ANNOUNCE_RESULT_NAMES[what]!
+    if (what !== 'no update' && what !== 'refresh') return ANNOUNCE_RESULT_NAMES[what]
     const found = Array.from({ length: a.selectedPeerCount }, (_, i) => {
       const name = Buffer.from(a.selectedPeerIds.subarray(i * 20 + 1, i * 20 + 20))
         .toString()
@@ -384,7 +390,7 @@ class CaseRunner {
     const out = new Uint16Array(4000)
     const a = this.announcer
     const what = a.announce(words, 0, integerOption(c, 'want', 50), 3, out, 0)
-    if (what >= 2) return ANNOUNCE_RESULT_NAMES[what]!
+    if (what !== 'no update' && what !== 'refresh') return ANNOUNCE_RESULT_NAMES[what]
     const bytes = new Uint8Array(out.buffer)
     const four = Array.from({ length: a.ipv4PeersWritten }, (_, i) => {
       const b = bytes.subarray(i * 6, i * 6 + 6)

@@ -1,25 +1,26 @@
 // Ring buffer that reports the outcomes of a front end's changes from the replica thread, as ranges of
 // sequence numbers. It gives no details per change: the front end builds each response from the table.
 
-import { WordRing } from './ring.ts'
+import { HEAD_WORD_INDEX, WordRing } from './ring.ts'
 
 /**
  * Outcome of a change to the swarm table: it was committed and applied. The alternatives are REFUSED and
  * COMMIT_OUTCOME_UNKNOWN (docs/concepts/consistency.md, "Three outcomes").
  */
-export const APPLIED = 1
+export const APPLIED = 48
 /** The change was never appended to the Raft log. The client gets an error response. */
-export const REFUSED = 2
+export const REFUSED = 49
 /**
  * The change was not committed in time but may still take effect. UDP clients get no response, and HTTP
  * clients get a 503.
  */
-export const COMMIT_OUTCOME_UNKNOWN = 3
+export const COMMIT_OUTCOME_UNKNOWN = 50
 /**
  * The change was committed but ignored, because this shard did not serve its slot at that point of the log.
  * The front end must route the request again.
  */
-export const MOVED = 4
+export const MOVED = 51
+/** Its numbers differ from those of announce/outcomes.ts, so that the compiler tells them apart. */
 export type ChangeCommitResult =
   typeof APPLIED | typeof REFUSED | typeof COMMIT_OUTCOME_UNKNOWN | typeof MOVED
 
@@ -36,7 +37,7 @@ export class OutcomeRing {
    */
   firstSequenceNumber = 0
   changeCount = 0
-  outcome: number = APPLIED
+  outcome: ChangeCommitResult = APPLIED
 
   constructor(buffer: SharedArrayBuffer) {
     this.ring = new WordRing(buffer)
@@ -67,12 +68,12 @@ export class OutcomeRing {
   readNextOutcome(): boolean {
     const r = this.ring
     if (r.readableCount() < INT32_WORDS_PER_RECORD) return false
-    const at = r.head & r.indexMask
-    this.firstSequenceNumber = r.words[at]!
-    this.changeCount = r.words[at + 1]!
-    this.outcome = r.words[at + 2]!
+    let at = r.head & r.indexMask
+    this.firstSequenceNumber = r.words[at++]!
+    this.changeCount = r.words[at++]!
+    this.outcome = r.words[at] as ChangeCommitResult
     r.head = (r.head + INT32_WORDS_PER_RECORD) | 0
-    Atomics.store(r.controlWords, 0, r.head)
+    Atomics.store(r.controlWords, HEAD_WORD_INDEX, r.head)
     return true
   }
 

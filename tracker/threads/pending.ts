@@ -1,7 +1,7 @@
 // Tracks an event-loop front end's changes by sequence number, until the replica reports their results.
 // Each record stays in its ring slot, where it is reread to build the response.
 
-import { OutcomeRing } from './outcome.ts'
+import { type ChangeCommitResult, OutcomeRing } from './outcome.ts'
 import type { FrontEndRingBuffers } from './producer.ts'
 import { ChangeRing } from './ring.ts'
 import type { SharedReplicaState } from './state.ts'
@@ -104,10 +104,10 @@ export class PendingChanges<P extends PendingCommit> {
   }
 
   /**
-   * Calls `settle` with each change's sequence number and result (a `ChangeCommitResult`). `settle` must
+   * Calls `settle` with each change's sequence number and result. `settle` must
    * call `releaseSlot` once it has finished with a change.
    */
-  handleCommitResults(settle: (sequence: number, outcome: number) => void): void {
+  handleCommitResults(settle: (sequence: number, outcome: ChangeCommitResult) => void): void {
     const { commitResultRing, changeRing } = this
     while (commitResultRing.readNextOutcome()) {
       const { firstSequenceNumber, changeCount, outcome } = commitResultRing

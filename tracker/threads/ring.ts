@@ -6,7 +6,7 @@
  * (32), each on its own cache line.
  */
 const CONTROL_BLOCK_BYTES = 256
-const HEAD_WORD_INDEX = 0
+export const HEAD_WORD_INDEX = 0
 const TAIL_WORD_INDEX = 16
 const SLEEP_FLAG_WORD_INDEX = 32
 

@@ -12,7 +12,6 @@ import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
-import { clusterIdOf } from '../../swarm/machine/apply.ts'
 import { ALLOW_LIST, DENY_LIST } from '../../swarm/table/access.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -82,7 +81,7 @@ export async function loadAccessListFiles(
         if (until.aborted) return
         // A newly bootstrapped cluster has empty lists, even if an earlier cluster committed this file. The
         // digest of the committed list is therefore stored with the cluster ID.
-        const clusterId = clusterIdOf(store)
+        const clusterId = store.clusterId
         const digestPath = join(config.dataDir, `${initial.listName}-list.seen`)
         await commitStartupList(initial, { clusterId, digestPath }, changes, replica, until, log)
         const options = {

@@ -13,8 +13,7 @@ import type { ShardAdmin } from '../../shard/api/admin.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { v1InfoHashOf } from '../../swarm/accounting/hybrid-pairs.ts'
 import { hybridPairsEntry } from '../../swarm/entries/entry.ts'
-import { clusterIdOf } from '../../swarm/machine/apply.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ClusterStateEditor } from './changes.ts'
@@ -66,7 +65,7 @@ function toLineMessage({ event, session, ...line }: FeedLine) {
 /** Returns a function that formats a cursor of this replica's shard. */
 export function cursorFormatterOf(store: Store): (sequence: number, checksum?: number) => string {
   const { lossNumber } = new TransferFeed(store)
-  const feedId = `${clusterIdOf(store).slice(0, 8)}${lossNumber === 0 ? '' : lossNumber.toString(16)}`
+  const feedId = `${store.clusterId.slice(0, 8)}${lossNumber === 0 ? '' : lossNumber.toString(16)}`
   return (sequence, checksum = 0) => `${feedId}-${sequence.toString(16)}-${checksum.toString(16)}`
 }
 
@@ -98,7 +97,7 @@ export function readOwnTransfers(store: Store, cursor: string, limit: number): F
 /** Throws a `ConnectError` if the cursor does not belong to this feed. */
 export function parseCursor(store: Store, cursor: string) {
   const feed = new TransferFeed(store)
-  const cluster = clusterIdOf(store).slice(0, 8)
+  const cluster = store.clusterId.slice(0, 8)
   if (cluster === '') throw new ConnectError('the replica is loading a snapshot; try again', Code.Unavailable)
   const match = CURSOR_PATTERN.exec(cursor)
   if (match === null)

@@ -4,10 +4,11 @@
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { runInSteps } from '@skep/runtime/steps.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { toBytes, toWords } from '../../swarm/slots/commands.ts'
+import { CONTROL } from '../../swarm/records/control.ts'
+import { toBytes, toWords } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import * as access from '../../swarm/table/access.ts'
-import { CTRL_ACCESS_LISTS_OFFSET, MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
+import { MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
 import {
   type AccessOrNetworkList,
   DENIED_NETWORKS_LIST,
@@ -225,9 +226,9 @@ function accessListSummaryOf(store: Store, list: AccessOrNetworkList) {
  */
 function readUnderSeqlock<T>(store: Store, read: () => T): T {
   for (;;) {
-    const before = Atomics.load(store.controlWords, CTRL_ACCESS_LISTS_OFFSET)
+    const before = Atomics.load(store.controlWords, CONTROL.offsets.accessSeqlock)
     if ((before & 1) === 1) continue
     const value = read()
-    if (Atomics.load(store.controlWords, CTRL_ACCESS_LISTS_OFFSET) === before) return value
+    if (Atomics.load(store.controlWords, CONTROL.offsets.accessSeqlock) === before) return value
   }
 }

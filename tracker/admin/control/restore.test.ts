@@ -6,7 +6,7 @@ import { TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { encodeName } from '../../swarm/credentials/credentials.ts'
 import { CREDENTIAL } from '../../swarm/records/credential.ts'
-import { toBytes } from '../../swarm/slots/commands.ts'
+import { toBytes } from '../../swarm/records/record.ts'
 import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { createRestoreFunction } from './restore.ts'
 

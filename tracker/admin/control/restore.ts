@@ -14,13 +14,15 @@ import * as credentials from '../../swarm/credentials/credentials.ts'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
 import { EXPORTED_ACCOUNT } from '../../swarm/records/accounting.ts'
 import { CREDENTIAL } from '../../swarm/records/credential.ts'
-import { wordsOf } from '../../swarm/records/record.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toWords, wordsOf } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { restoreDifference } from '../../swarm/snapshot/difference.ts'
-import { ACCOUNTS_CHUNK_MARKER, RestoreChunkValidator } from '../../swarm/snapshot/restore-chunks.ts'
+import {
+  ACCOUNTS_CHUNK_MARKER,
+  isAccountsChunk,
+  RestoreChunkValidator,
+} from '../../swarm/snapshot/restore-chunks.ts'
 import { RestoreTrial } from '../../swarm/snapshot/trial.ts'
-import { CTRL_LAST_RESTORE_ID_OFFSET, CTRL_LAST_RESTORE_SHORTFALL_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './table-editor.ts'
@@ -137,7 +139,7 @@ class RestoreOperation {
   }
 
   private withoutForeignAccounts(chunk: Int32Array): Int32Array {
-    if (chunk[0] !== ACCOUNTS_CHUNK_MARKER) return chunk
+    if (!isAccountsChunk(chunk)) return chunk
     const own = EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)).filter(
       ({ passkey }) => !this.foreignPasskeys.has(passkey >>> 0),
     )
@@ -214,8 +216,7 @@ class RestoreOperation {
       }
     const result = await this.activateRestoredTable(chunkCount, request.replaceClusterId === '')
     // The settings, the access lists or the slots may have changed since the trial.
-    return result.kind === 'done' &&
-      (haveSlotsMoved() || store.controlWords[CTRL_LAST_RESTORE_SHORTFALL_OFFSET] !== 0)
+    return result.kind === 'done' && (haveSlotsMoved() || store.control.lastRestoreShortfall !== 0)
       ? {
           kind: 'conflict',
           reason:
@@ -226,9 +227,7 @@ class RestoreOperation {
 
   private async activateRestoredTable(chunkCount: number, onlyEmpty: boolean): Promise<AdminChangeResult> {
     const { store, restoreId } = this
-    const done = (): boolean =>
-      store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET] === restoreId[0] &&
-      store.controlWords[CTRL_LAST_RESTORE_ID_OFFSET + 1] === restoreId[1]
+    const done = (): boolean => store.control.lastRestoreId.every((word, i) => word === restoreId[i])
     const outcome = await this.proposeWithRetry(replaceSwarmsEntry(restoreId, chunkCount, onlyEmpty), done)
     if (done()) return { kind: 'done' }
     if (outcome !== '')

@@ -10,13 +10,14 @@ import { revokeCredentialEntry } from '../../swarm/credentials/credential-entry.
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'
 import { SwarmPeersReader } from '../../swarm/queries/peers-row.ts'
-import { decodeShardEntry, toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
+import { decodeShardEntry } from '../../swarm/slots/commands.ts'
 import * as config from '../../swarm/slots/config.ts'
 import { tableChecksum } from '../../swarm/snapshot/fixtures/snapshot.ts'
 import { replaceSwarms } from '../../swarm/snapshot/replace.ts'
 import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { SnapshotRestorer, takeSnapshot } from '../../swarm/snapshot/snapshot.ts'
-import { tableLimitsForMemory, transferFeedCapacity } from '../../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { readOwnTransfers } from './accounting.ts'
 import { createClusterStateEditor } from './changes.ts'
 import type { ImportRow } from './passkey-import.ts'
@@ -209,7 +210,7 @@ test('the feed grows beyond the accounts, to an hour of 550 lines per second at 
   const site = new Site(bootstrappedStore(tableLimitsForMemory(2 ** 31, true), 3072))
   site.announce({}, STARTED, { up: 1 })
   site.applier.apply(entries.growthEntry({ memoryMiB: 3072, atMs: 0 }))
-  assert.ok(transferFeedCapacity(site.store.limits) > 550 * 3600)
+  assert.ok(site.store.limits.feedLines > 550 * 3600)
   assert.deepEqual(site.events(), ['started ada', 'updated ada'])
 })
 

@@ -3,10 +3,9 @@
 import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Action, type TopResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
-  ACTION_DENIED,
-  ACTION_RATE_LIMITED,
   formatTalkerNetwork,
   readTopTalkers,
+  type TalkerAction,
   type TopTalker,
 } from '../../announce/ratelimit/top-talkers.ts'
 import type { NamedPeer, NamedPeers } from '../../frontend/rpc/peer-names.ts'
@@ -24,9 +23,10 @@ export function topTalkersReportOf(
   }
 }
 
-const PROTO_ACTION_BY_LIMITER_ACTION: Readonly<Record<number, Action>> = {
-  [ACTION_RATE_LIMITED]: Action.RATE_LIMITED,
-  [ACTION_DENIED]: Action.DENIED,
+const PROTO_ACTION_BY_LIMITER_ACTION: Readonly<Record<TalkerAction, Action>> = {
+  served: Action.SERVED,
+  'rate limited': Action.RATE_LIMITED,
+  denied: Action.DENIED,
 }
 
 export function toTopResponse({
@@ -38,7 +38,7 @@ export function toTopResponse({
     name,
     perSecond: talker.requestsPerSecond,
     share: talker.trafficShare,
-    action: PROTO_ACTION_BY_LIMITER_ACTION[talker.actionCode] ?? Action.SERVED,
+    action: PROTO_ACTION_BY_LIMITER_ACTION[talker.action],
   })
   return {
     named,

@@ -2,14 +2,7 @@
 // apart from the list of peers.
 
 import type { SwarmPeer } from '../../swarm/queries/peers-row.ts'
-import {
-  CTRL_TIME_BUCKET_OFFSET,
-  EXT_IPV6_LEECHER_SET_OFFSET,
-  EXT_IPV6_SEEDER_SET_OFFSET,
-  IPV4_LEECHER_SET_OFFSET,
-  IPV4_SEEDER_SET_OFFSET,
-  TIME_BUCKET_MS,
-} from '../../swarm/table/layout.ts'
+import { TIME_BUCKET_MS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /**
@@ -19,19 +12,14 @@ import type { Store } from '../../swarm/table/store.ts'
 export function announceBucketOf(store: Store, k: number, peer: SwarmPeer): number | null {
   if (peer.kind === 'web') return null
   const isIpv6 = peer.kind === 'v6'
-  const [family, records, base] = isIpv6
-    ? [store.peers6, store.extensionRecords, store.extensionOffsetOf(k)]
-    : [store.peers4, store.torrentRecords, k]
-  const [leechers, seeders] = isIpv6
-    ? [EXT_IPV6_LEECHER_SET_OFFSET, EXT_IPV6_SEEDER_SET_OFFSET]
-    : [IPV4_LEECHER_SET_OFFSET, IPV4_SEEDER_SET_OFFSET]
+  const family = store.peersOf(isIpv6)
   family.lookupKey.set(new Uint16Array(peer.endpointOrPeerId.buffer))
-  const unit = base < 0 ? -1 : family.findByLookupKey(records, base + (peer.seeder ? seeders : leechers))
-  return unit < 0 ? null : family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey]!
+  const unit = store.findPeer(k, isIpv6, peer.seeder)
+  return unit < 0 ? null : family.timeBucketOf(unit)
 }
 
 /** Returns the seconds of cluster time since a time bucket, or null without one. */
 export function secondsSinceBucket(store: Store, bucket: number | null): number | null {
   if (bucket === null) return null
-  return (((store.controlWords[CTRL_TIME_BUCKET_OFFSET]! - bucket) & 0xffff) * TIME_BUCKET_MS) / 1000
+  return (store.bucketsSince(bucket) * TIME_BUCKET_MS) / 1000
 }

@@ -4,18 +4,20 @@
 // list; a watcher that falls further behind must start over.
 
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
-import {
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  TORRENT_RECORD_WORDS,
-  TORRENT_SEQLOCK_OFFSET,
-} from '../../swarm/table/layout.ts'
-import { publicationRecordWordCount } from '../../swarm/table/publications.ts'
+import { int32, words } from '../../swarm/records/fields.ts'
+import { areWordsEqual, copyRecord, defineRecord, isEqual } from '../../swarm/records/record.ts'
+import { INFO_HASH_WORDS, SWARM_COUNTS, TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Maximum number of removed torrents that are remembered. */
 const MAX_REMEMBERED_REMOVALS = 65_536
-/** 32-bit words stored per torrent: 5 for the info hash, 3 for its counts and 1 for its metadata's hash. */
-const WORDS_PER_TORRENT = 9
+/** What the last scan saw of a torrent. It starts with the info_hash. */
+const SCANNED_TORRENT = defineRecord({
+  infoHash: words(INFO_HASH_WORDS),
+  ...SWARM_COUNTS.fields,
+  publicationHash: int32,
+})
+const WORDS_PER_TORRENT = SCANNED_TORRENT.wordCount
 
 export type RemovedTorrent = { readonly torrentSlot: number; readonly infoHash: Uint8Array<ArrayBuffer> }
 
@@ -31,6 +33,7 @@ export class SwarmChangeScanner {
   private removals: RemovedTorrent[] = []
   private seqlockValuesBySlot = new Int32Array(0)
   private lastScannedTorrentData = new Int32Array(0)
+  private readonly scanned = SCANNED_TORRENT.create()
   private readonly store: Store
   private readonly rowReader: SwarmRowReader
   private readonly maxRememberedRemovals: number
@@ -44,8 +47,8 @@ export class SwarmChangeScanner {
 
   /** Scans the table and records the changes since the previous scan. */
   scan(): void {
-    const { torrentRecords, controlWords } = this.store
-    const top = controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
+    const { torrentRecords, control } = this.store
+    const top = control.torrentHighWater
     this.scanCount++
     if (top > this.seqlockValuesBySlot.length) this.growSlotArrays(top)
     // The table may have shrunk after a snapshot was restored.
@@ -54,9 +57,9 @@ export class SwarmChangeScanner {
     this.scannedSlotCount = top
     const { seqlockValuesBySlot } = this
     for (
-      let torrentSlot = 0, k = TORRENT_SEQLOCK_OFFSET;
+      let torrentSlot = 0, k = TORRENT.offsets.seqlock;
       torrentSlot < top;
-      torrentSlot++, k += TORRENT_RECORD_WORDS
+      torrentSlot++, k += TORRENT.wordCount
     )
       if (torrentRecords[k] !== seqlockValuesBySlot[torrentSlot]) this.rescanTorrent(torrentSlot)
   }
@@ -80,7 +83,7 @@ export class SwarmChangeScanner {
 
   private rescanTorrent(torrentSlot: number): void {
     const { rowReader, lastScannedTorrentData } = this
-    const exists = rowReader.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS)
+    const exists = rowReader.tryReadTorrent(torrentSlot * TORRENT.wordCount)
     if (rowReader.lastReadHitConcurrentWrite) return
     const same =
       exists &&
@@ -89,16 +92,12 @@ export class SwarmChangeScanner {
     if (!same) this.recordRemoval(torrentSlot)
     this.seqlockValuesBySlot[torrentSlot] = rowReader.seqlockValueAtRead
     if (!exists) return
-    const o = torrentSlot * WORDS_PER_TORRENT
-    const values = [
-      rowReader.seeders,
-      rowReader.leechers,
-      rowReader.completed | 0,
-      rowReader.isPublished ? publishedMetadataHash(rowReader.publishedMetadataWords) : 0,
-    ]
-    if (same && values.every((value, i) => lastScannedTorrentData[o + 5 + i] === value)) return
-    lastScannedTorrentData.set(rowReader.infoHash, o)
-    lastScannedTorrentData.set(values, o + 5)
+    const { infoHash, seeders, leechers, completed, isPublished, publication } = rowReader
+    const publicationHash = isPublished ? publishedMetadataHash(publication.words) : 0
+    Object.assign(this.scanned, { infoHash, seeders, leechers, completed, publicationHash })
+    const last = SCANNED_TORRENT.over(lastScannedTorrentData, torrentSlot * WORDS_PER_TORRENT)
+    if (same && isEqual(this.scanned, last)) return
+    copyRecord(this.scanned, last)
     this.changedAtScan[torrentSlot] = this.scanCount
   }
 
@@ -107,9 +106,13 @@ export class SwarmChangeScanner {
    * since.
    */
   slotHeldSameTorrentAtScan({ infoHash }: SwarmRowReader, torrentSlot: number): boolean {
-    for (let i = 0; i < 5; i++)
-      if (this.lastScannedTorrentData[torrentSlot * WORDS_PER_TORRENT + i] !== infoHash[i]) return false
-    return true
+    return areWordsEqual(
+      this.lastScannedTorrentData,
+      torrentSlot * WORDS_PER_TORRENT,
+      infoHash,
+      0,
+      INFO_HASH_WORDS,
+    )
   }
 
   /**
@@ -131,7 +134,7 @@ export class SwarmChangeScanner {
     this.changedAtScan[torrentSlot] = 0
     this.seqlockValuesBySlot[torrentSlot] = -1
     const from = torrentSlot * WORDS_PER_TORRENT
-    const infoHash = new Uint8Array(this.lastScannedTorrentData.slice(from, from + 5).buffer)
+    const infoHash = new Uint8Array(this.lastScannedTorrentData.slice(from, from + INFO_HASH_WORDS).buffer)
     this.removals.push({ torrentSlot, infoHash })
     this.totalRemovedTorrents++
     // Drop half at once to amortize the cost of shifting the array.
@@ -150,8 +153,5 @@ export class SwarmChangeScanner {
  * Returns a nonzero FNV-1a hash of a torrent's published metadata. 0 is reserved for unpublished torrents.
  */
 function publishedMetadataHash(words: Int32Array): number {
-  let hash = 0x811c9dc5
-  for (let i = 0; i < publicationRecordWordCount(words[0]!); i++)
-    hash = Math.imul(hash ^ words[i]!, 0x01000193)
-  return hash | 1
+  return words.reduce((hash, word) => Math.imul(hash ^ word, 0x01000193), 0x811c9dc5) | 1
 }

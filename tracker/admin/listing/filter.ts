@@ -3,7 +3,6 @@
 import { swarmMatcher } from '@skep/wire/search.ts'
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { decodeName } from '../../swarm/table/publications.ts'
 
 export class SwarmFilter {
   private readonly matchesText: (row: SwarmRowReader) => boolean
@@ -15,7 +14,7 @@ export class SwarmFilter {
     this.matchesText = swarmMatcher(
       text,
       (row) => Buffer.from(row.infoHash.buffer, 0, 20).toString('hex'),
-      (row) => (row.isPublished ? decodeName(row.publishedMetadataWords) : undefined),
+      (row) => (row.isPublished ? row.publication.name : undefined),
     )
   }
 

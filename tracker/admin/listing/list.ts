@@ -11,7 +11,6 @@ import {
 import { torrentMetadataToProto } from '../../frontend/rpc/message-codec.ts'
 import { v1InfoHashOf } from '../../swarm/accounting/hybrid-pairs.ts'
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
-import { decodePublication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ListQuery } from './order.ts'
 import { InvalidPageTokenError, type Paginator } from './pages.ts'
@@ -71,7 +70,7 @@ export function listedSwarmOf(row: SwarmRowReader, store: Store): MessageInitSha
     leechers: row.leechers,
     completed: row.completed,
     ...(row.isPublished && {
-      publication: torrentMetadataToProto(decodePublication(row.publishedMetadataWords), store.timeMs),
+      publication: torrentMetadataToProto(row.publication.decode(), store.timeMs),
     }),
     ...(v1Hash !== null && { hybridInfoHashV1: new Uint8Array(v1Hash.slice().buffer) }),
   }

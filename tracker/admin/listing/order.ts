@@ -5,8 +5,7 @@
 import { flag, type Message, text } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
-import { CTRL_TORRENT_HIGH_WATER_OFFSET, TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
-import { decodeName } from '../../swarm/table/publications.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 
@@ -33,12 +32,10 @@ export function sortKeyOf(row: SwarmRowReader, order: SortOrder): number | strin
       return NO_METADATA_NUMERIC_SORT_KEY - row.leechers
     case 'age':
       return row.isPublished
-        ? NO_METADATA_NUMERIC_SORT_KEY - 1 - (row.publishedMetadataWords[1]! >>> 0)
+        ? NO_METADATA_NUMERIC_SORT_KEY - 1 - row.publication.publishedSeconds
         : NO_METADATA_NUMERIC_SORT_KEY
     case 'name':
-      return row.isPublished
-        ? decodeName(row.publishedMetadataWords).toLowerCase()
-        : NO_METADATA_NAME_SORT_KEY
+      return row.isPublished ? row.publication.name.toLowerCase() : NO_METADATA_NAME_SORT_KEY
   }
 }
 
@@ -64,10 +61,9 @@ export function forEachMatch(
   visit: (row: SwarmRowReader, torrentSlot: number) => void,
 ): void {
   const row = new SwarmRowReader(store)
-  const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
+  const top = store.control.torrentHighWater
   for (let torrentSlot = 0; torrentSlot < top; torrentSlot++)
-    if (row.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS) && matcher.matches(row))
-      visit(row, torrentSlot)
+    if (row.tryReadTorrent(torrentSlot * TORRENT.wordCount) && matcher.matches(row)) visit(row, torrentSlot)
 }
 
 /** Sorts swarms by a numeric key. Key and torrent number share 64 bits, so no comparator is needed. */

@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
-import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 import { type ListQuery, sortKeyOf, sortSwarms } from './order.ts'
@@ -82,7 +82,7 @@ export class Paginator {
     for (; offsetInList < totalRows && rows.length < size; offsetInList++) {
       const lastTorrentSlot = torrentSlots[offsetInList]!
       // The torrent may have been removed, and its number reused.
-      if (!rowReader.tryReadTorrent(lastTorrentSlot * TORRENT_RECORD_WORDS) || !filter.matches(rowReader))
+      if (!rowReader.tryReadTorrent(lastTorrentSlot * TORRENT.wordCount) || !filter.matches(rowReader))
         continue
       rows.push(convertRow(rowReader))
       if (rows.length === size)
@@ -111,10 +111,7 @@ export class Paginator {
   private restoreTruncatedName(cursor: PageCursor, { order }: ListQuery): PageCursor {
     const { rowReader } = this
     if (cursor.isSortKeyTruncated && order !== 'name') throw new InvalidPageTokenError()
-    if (
-      !cursor.isSortKeyTruncated ||
-      !rowReader.tryReadTorrent(cursor.lastTorrentSlot * TORRENT_RECORD_WORDS)
-    )
+    if (!cursor.isSortKeyTruncated || !rowReader.tryReadTorrent(cursor.lastTorrentSlot * TORRENT.wordCount))
       return cursor
     const lastSortKey = String(sortKeyOf(rowReader, order))
     return lastSortKey.startsWith(cursor.lastSortKey)

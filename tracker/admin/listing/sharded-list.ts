@@ -12,9 +12,9 @@ import { callAllShards, servedSlotsOf } from '../../shard/forward/fan-out.ts'
 import type { ShardChannels } from '../../shard/transport/channels.ts'
 import { protobufJson } from '../../shard/transport/protobuf.ts'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { slotList } from '../../swarm/slots/ring/schemas.ts'
-import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { SwarmFilter } from './filter.ts'
 import { DEFAULT_PAGE_SIZE, invalidPageTokenError, listedSwarmOf, listQueryOf } from './list.ts'
@@ -97,7 +97,7 @@ export class ShardedList {
       if (rows.length === size) break
       if (after !== null && compare(position, after) <= 0) continue
       // The torrent may have been removed, and its number reused.
-      if (!row.tryReadTorrent(position[2] * TORRENT_RECORD_WORDS) || !filter.matches(row)) continue
+      if (!row.tryReadTorrent(position[2] * TORRENT.wordCount) || !filter.matches(row)) continue
       rows.push({
         position,
         swarm: toJson(ListedSwarmSchema, create(ListedSwarmSchema, listedSwarmOf(row, store))),

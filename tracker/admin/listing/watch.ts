@@ -5,8 +5,7 @@
 
 import { type SwarmPeer, SwarmPeersReader } from '../../swarm/queries/peers-row.ts'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
-import { TORRENT_RECORD_WORDS } from '../../swarm/table/layout.ts'
-import { publicationRecordWordCount } from '../../swarm/table/publications.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { announceBucketOf, secondsSinceBucket } from './announce-times.ts'
 import type { RemovedTorrent, SwarmChangeScanner } from './changes.ts'
@@ -123,7 +122,7 @@ export class AllSwarmsWatch<T> implements Watch<T> {
       if (changedAtScan[torrentSlot]! <= lastSentScan) continue
       // If the torrent is unreadable or its slot was reused since the last scan, defer it to the next scan.
       if (
-        !rowReader.tryReadTorrent(torrentSlot * TORRENT_RECORD_WORDS) ||
+        !rowReader.tryReadTorrent(torrentSlot * TORRENT.wordCount) ||
         !changeScanner.slotHeldSameTorrentAtScan(rowReader, torrentSlot)
       )
         changeScanner.markChangedInNextScan(torrentSlot)
@@ -231,19 +230,6 @@ function copyInfoHash({ infoHash }: SwarmRowReader): InfoHash {
   return new Uint8Array(infoHash.buffer.slice(0))
 }
 
-function fingerprintOf({
-  seeders,
-  leechers,
-  completed,
-  isPublished,
-  publishedMetadataWords,
-}: SwarmRowReader): string {
-  return [
-    seeders,
-    leechers,
-    completed,
-    isPublished
-      ? publishedMetadataWords.subarray(0, publicationRecordWordCount(publishedMetadataWords[0]!))
-      : '',
-  ].join()
+function fingerprintOf({ seeders, leechers, completed, isPublished, publication }: SwarmRowReader): string {
+  return [seeders, leechers, completed, isPublished ? publication.words : ''].join()
 }

@@ -13,7 +13,8 @@ import type {
   WatchSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toBytes, toWords } from '../../swarm/records/record.ts'
+import { PEER_DETAILS } from '../../swarm/records/torrent.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
@@ -202,13 +203,14 @@ function toSwarmPeerMessage({
           ...(announcedSecondsAgo !== null && { announcedSecondsAgo }),
         }
   if (peerIdKeyAndTotals === null) return where
-  const view = new DataView(peerIdKeyAndTotals.buffer, peerIdKeyAndTotals.byteOffset)
+  const { peerId, downloaded, left, uploaded } = PEER_DETAILS.over(peerIdKeyAndTotals)
+  const totalOf = (words: Int32Array): bigint => Buffer.from(toBytes(words)).readBigUInt64BE()
   return {
     ...where,
     passkeyName,
-    peerId: new Uint8Array(peerIdKeyAndTotals.buffer.slice(0, 20)),
-    downloadedBytes: view.getBigUint64(24),
-    leftBytes: view.getBigUint64(32),
-    uploadedBytes: view.getBigUint64(40),
+    peerId: toBytes(peerId.slice()),
+    downloadedBytes: totalOf(downloaded),
+    leftBytes: totalOf(left),
+    uploadedBytes: totalOf(uploaded),
   }
 }

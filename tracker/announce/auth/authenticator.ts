@@ -13,25 +13,28 @@ import {
   tryFindImportedPasskeyNumber,
 } from '../../swarm/credentials/credentials.ts'
 import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
+import { int32, words } from '../../swarm/records/fields.ts'
+import { defineRecord } from '../../swarm/records/record.ts'
 import { CHANGE_PASSKEY_OFFSET, HAS_PASSKEY_FLAG, hasPortZero, isLeave } from '../../swarm/table/change.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
 import { CREDENTIAL_KIND_PASSKEY, NO_CREDENTIAL, type PresentedCredential } from './presented-credential.ts'
-import {
-  AUTH_ACCEPTED,
-  INVALID_CREDENTIAL,
-  MISSING_CREDENTIAL,
-  PASSKEY_FOR_OTHER_TORRENT,
-  PASSKEY_PEER_LIMIT_REACHED,
-} from './rejections.ts'
+import type { AuthResult } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
-/**
- * 32-bit words per entry of the passkey MAC cache: 1 for the signing key's generation, 1 for the
- * credential number, 4 for the MAC under the current signing key and 4 under the previous one.
- */
-const MAC_CACHE_ENTRY_WORDS = 10
+const MAC_WORDS = 4
+const CACHED_MACS = defineRecord({
+  /** Changes whenever the MACs of the same passkey number may have changed. */
+  tag: int32,
+  passkeyNumber: int32,
+  current: words(MAC_WORDS),
+  /** Under the previous signing key. */
+  previous: words(MAC_WORDS),
+})
+const MAC_CACHE_ENTRY_WORDS = CACHED_MACS.wordCount
+// Each announce with a passkey reads these fields, and a view of a MAC would allocate.
+const CACHED = CACHED_MACS.offsets
 
 export class Authenticator {
   /**
@@ -75,16 +78,16 @@ export class Authenticator {
   }
 
   /**
-   * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns AUTH_ACCEPTED
+   * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns 'accepted'
    * or a rejection code (rejections.ts).
    */
-  authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): number {
+  authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): AuthResult {
     this.lastAdmittedCredentialId = 0
     if (credential.kind === NO_CREDENTIAL)
-      return this.passkeyMode === 'required' ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+      return this.passkeyMode === 'required' ? 'missing credential' : 'accepted'
     if (credential.kind === CREDENTIAL_KIND_PASSKEY) return this.checkPasskey(credential, words, at, count)
     const result = this.signatureVerifier.verify(credential, this.cachedUnixSeconds)
-    if (result === AUTH_ACCEPTED) this.lastAdmittedCredentialId = credential.credentialNumber
+    if (result === 'accepted') this.lastAdmittedCredentialId = credential.credentialNumber
     return result
   }
 
@@ -93,16 +96,16 @@ export class Authenticator {
     words: Int32Array,
     at: number,
     count: number,
-  ): number {
+  ): AuthResult {
     const { credentialLookup } = this
     // An imported passkey can have the format of an issued one by chance.
     if (!this.loadIssuedPasskey(credential)) return this.checkImportedPasskey(credential)
     const { expirySeconds } = credentialLookup.record
-    if (expirySeconds !== 0 && expirySeconds <= this.cachedUnixSeconds) return INVALID_CREDENTIAL
+    if (expirySeconds !== 0 && expirySeconds <= this.cachedUnixSeconds) return 'invalid credential'
     if (!credentialLookup.isValidForAllTorrents && !this.passkeyCoversTorrents(words, at, count))
-      return PASSKEY_FOR_OTHER_TORRENT
+      return 'other torrent'
     this.lastAdmittedCredentialId = credentialLookup.record.number
-    return AUTH_ACCEPTED
+    return 'accepted'
   }
 
   /** Loads a passkey's record into `credentialLookup`. Returns true if this cluster signed the passkey. */
@@ -115,23 +118,23 @@ export class Authenticator {
     const { macCache } = this
     let now = 0
     let before = 0
-    for (let i = 0; i < 4; i++) {
-      now |= macCache[k + 2 + i]! ^ mac[i]!
-      before |= macCache[k + 6 + i]! ^ mac[i]!
+    for (let i = 0; i < MAC_WORDS; i++) {
+      now |= macCache[k + CACHED.current + i]! ^ mac[i]!
+      before |= macCache[k + CACHED.previous + i]! ^ mac[i]!
     }
     return (now === 0 || before === 0) && found
   }
 
   /** Checks a passkey against the imported ones, which never expire and are valid for all torrents. */
-  private checkImportedPasskey({ passkeyWords, passkeyLength }: PresentedCredential): number {
+  private checkImportedPasskey({ passkeyWords, passkeyLength }: PresentedCredential): AuthResult {
     const { store, passkeyHash, credentialLookup } = this
-    if (store.control.committedImports === 0) return INVALID_CREDENTIAL
+    if (store.control.committedImports === 0) return 'invalid credential'
     hashPasskeyWords(passkeyWords, passkeyLength, passkeyHash)
     let number = tryFindImportedPasskeyNumber(store, passkeyHash)
     if (number === 0 && credentialLookup.loadByPasskeyHash(passkeyHash) && !credentialLookup.isStaged)
       number = credentialLookup.record.number
     this.lastAdmittedCredentialId = number
-    return number === 0 ? INVALID_CREDENTIAL : AUTH_ACCEPTED
+    return number === 0 ? 'invalid credential' : 'accepted'
   }
 
   private passkeyCoversTorrents(words: Int32Array, at: number, count: number): boolean {
@@ -156,10 +159,10 @@ export class Authenticator {
     const { control } = this.store
     // After shard 0 has lost changes, it issues the same generations and numbers again.
     const tag = control.signingKeyGeneration ^ control.configEpoch ^ this.credentialLookup.record.salt
-    if (cache[k] !== tag || cache[k + 1] !== (passkeyNumber | 0)) {
+    if (cache[k + CACHED.tag] !== tag || cache[k + CACHED.passkeyNumber] !== (passkeyNumber | 0)) {
       this.computeAndCacheMacs(k, passkeyNumber)
-      cache[k] = tag
-      cache[k + 1] = passkeyNumber
+      cache[k + CACHED.tag] = tag
+      cache[k + CACHED.passkeyNumber] = passkeyNumber
     }
     return k
   }
@@ -172,8 +175,8 @@ export class Authenticator {
       ? null
       : new Uint8Array(credentialLookup.infoHash.slice().buffer)
     for (const [i, key] of [signingKey, previousSigningKey].entries()) {
-      const code = k + 2 + i * 4
-      if (key === null) randomFillSync(macCache, code, 4)
+      const code = k + (i === 0 ? CACHED.current : CACHED.previous)
+      if (key === null) randomFillSync(macCache, code, MAC_WORDS)
       else {
         const mac = passkeyMac({
           signingKey: key,
@@ -192,14 +195,14 @@ export class Authenticator {
    * Checks the change record at words[at..], which another replica has authenticated, against this replica's
    * state. Returns a rejection code if its credential was revoked or one is now required.
    */
-  reauthenticateChange(words: Int32Array, at: number): number {
+  reauthenticateChange(words: Int32Array, at: number): AuthResult {
     const word0 = words[at]!
-    if (this.passkeyMode === 'off' || isLeave(word0)) return AUTH_ACCEPTED
+    if (this.passkeyMode === 'off' || isLeave(word0)) return 'accepted'
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
-      return this.passkeyMode === 'required' ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+      return this.passkeyMode === 'required' ? 'missing credential' : 'accepted'
     return this.credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)
-      ? AUTH_ACCEPTED
-      : INVALID_CREDENTIAL
+      ? 'accepted'
+      : 'invalid credential'
   }
 
   /** True if the change record at words[at] has a passkey with a peer limit. */
@@ -213,18 +216,16 @@ export class Authenticator {
 
   /**
    * Called after the announce at words[at..] (change.ts) was committed. Returns a rejection code if a passkey
-   * rule kept its peer out of the swarm, and AUTH_ACCEPTED otherwise.
+   * rule kept its peer out of the swarm, and 'accepted' otherwise.
    */
-  resultAfterCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): number {
+  resultAfterCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): AuthResult {
     const word0 = words[at]!
-    if (isPeerInSwarm || isLeave(word0)) return AUTH_ACCEPTED
+    if (isPeerInSwarm || isLeave(word0)) return 'accepted'
     if ((word0 & HAS_PASSKEY_FLAG) === 0)
-      return this.passkeyMode === 'required' ? MISSING_CREDENTIAL : AUTH_ACCEPTED
+      return this.passkeyMode === 'required' ? 'missing credential' : 'accepted'
     const { credentialLookup } = this
-    if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return INVALID_CREDENTIAL
+    if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return 'invalid credential'
     const { maxPeers, peers } = credentialLookup.record
-    return !hasPortZero(word0) && maxPeers !== 0 && peers >= maxPeers
-      ? PASSKEY_PEER_LIMIT_REACHED
-      : AUTH_ACCEPTED
+    return !hasPortZero(word0) && maxPeers !== 0 && peers >= maxPeers ? 'peer limit' : 'accepted'
   }
 }

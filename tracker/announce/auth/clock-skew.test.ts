@@ -13,7 +13,6 @@ import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { Authenticator } from './authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
-import { AUTH_ACCEPTED, INVALID_CREDENTIAL, SIGNATURE_CLOCK_SKEW_TOO_LARGE } from './rejections.ts'
 
 const NOW_UNIX_SECONDS = 1_800_000_000
 const HOUR_SECONDS = 3600
@@ -64,7 +63,7 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
 
   const resultsAt = (clock: number) => {
     const authenticator = new Authenticator(store, () => clock * 1000)
-    const checkPasskey = (text: string): number => {
+    const checkPasskey = (text: string) => {
       const credential = new PresentedCredential()
       credential.parsePasskeyText(text, 0, text.length)
       return authenticator.authenticate(credential, INFO_HASH_WORDS, 0)
@@ -78,19 +77,19 @@ test('a clock that is an hour behind delays passkey expiry and rejects signed re
     ]
   }
   assert.deepEqual(resultsAt(NOW_UNIX_SECONDS), [
-    AUTH_ACCEPTED,
-    INVALID_CREDENTIAL,
-    INVALID_CREDENTIAL,
-    INVALID_CREDENTIAL,
-    INVALID_CREDENTIAL,
-    AUTH_ACCEPTED,
+    'accepted',
+    'invalid credential',
+    'invalid credential',
+    'invalid credential',
+    'invalid credential',
+    'accepted',
   ])
   assert.deepEqual(resultsAt(NOW_UNIX_SECONDS - HOUR_SECONDS), [
-    AUTH_ACCEPTED,
-    AUTH_ACCEPTED,
-    INVALID_CREDENTIAL,
-    INVALID_CREDENTIAL,
-    INVALID_CREDENTIAL,
-    SIGNATURE_CLOCK_SKEW_TOO_LARGE,
+    'accepted',
+    'accepted',
+    'invalid credential',
+    'invalid credential',
+    'invalid credential',
+    'clock skew',
   ])
 })

@@ -26,16 +26,7 @@ import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { Authenticator } from './authenticator.ts'
 import { deriveClientKeySecret } from './passkey.ts'
 import { PresentedCredential } from './presented-credential.ts'
-import {
-  AUTH_ACCEPTED,
-  AUTH_FAILURE_MESSAGES,
-  BAD_SIGNATURE,
-  MISSING_CREDENTIAL,
-  PASSKEY_NOT_SENT_OVER_UDP,
-  REPLAYED_NONCE,
-  SIGNATURE_CLOCK_SKEW_TOO_LARGE,
-  TOO_MANY_SIGNED_REQUESTS,
-} from './rejections.ts'
+import { AUTH_FAILURE_MESSAGES } from './rejections.ts'
 import { SignatureVerifier } from './signatures.ts'
 
 const hmac: Hmac = (key, data) => createHmac('sha256', key).update(data).digest()
@@ -68,15 +59,18 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   }
   const target = `/announce?${ids}&port=7001&left=1`
   const signed = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(1) })
-  assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES[MISSING_CREDENTIAL])
+  assert.equal(await byQuery(target), AUTH_FAILURE_MESSAGES['missing credential'])
   const refused = strictAnnounceReply((await get(port, target, { headers })).body)
   assert(
     refused.kind === 'failure' && refused.intervalSeconds === 300,
     'a rejection carries a short retry interval',
   )
-  assert.equal(await byQuery(signed.replace('port=7001', 'port=7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+  assert.equal(
+    await byQuery(signed.replace('port=7001', 'port=7002')),
+    AUTH_FAILURE_MESSAGES['bad signature'],
+  )
   assert.equal(await byQuery(signed), '')
-  assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES[REPLAYED_NONCE])
+  assert.equal(await byQuery(signed), AUTH_FAILURE_MESSAGES['replayed nonce'])
   const again = signedTarget(key, target, { hmac, atSeconds, nonce: nonce(2) })
   assert.equal(await byQuery(again, { 'odd!name': 'x' }), '')
 
@@ -93,12 +87,12 @@ test('HTTP and RPC: serves a signed request once and rejects replays, tampering 
   }
   const sign = (n: number) =>
     signedHeaders(key, path, Buffer.from(body), { hmac, atSeconds, nonce: nonce(n) })
-  assert.equal(await call({}), AUTH_FAILURE_MESSAGES[MISSING_CREDENTIAL])
+  assert.equal(await call({}), AUTH_FAILURE_MESSAGES['missing credential'])
   assert.equal(await call(sign(3)), '')
-  assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES[REPLAYED_NONCE])
-  assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+  assert.equal(await call(sign(3)), AUTH_FAILURE_MESSAGES['replayed nonce'])
+  assert.equal(await call(sign(4), body.replace('7001', '7002')), AUTH_FAILURE_MESSAGES['bad signature'])
   replica.applyEntry(revokeCredentialEntry({ kind: 'key', name: 'agent' }))
-  assert.equal(await call(sign(5)), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+  assert.equal(await call(sign(5)), AUTH_FAILURE_MESSAGES['bad signature'])
 })
 
 test('UDP: a signature is valid only for the announce that it covers', async (t) => {
@@ -121,12 +115,12 @@ test('UDP: a signature is valid only for the announce that it covers', async (t)
   }
   assert.equal(
     send(announce(1)),
-    AUTH_FAILURE_MESSAGES[PASSKEY_NOT_SENT_OVER_UDP],
+    AUTH_FAILURE_MESSAGES['no passkey over UDP'],
     'the announce has no URL data',
   )
   assert.equal(send(announce(1, url(1))), '')
   assert.equal(send(announce(1, url(1))), '', 'a retransmission is accepted')
-  assert.equal(send(announce(2, url(1))), AUTH_FAILURE_MESSAGES[BAD_SIGNATURE])
+  assert.equal(send(announce(2, url(1))), AUTH_FAILURE_MESSAGES['bad signature'])
 })
 
 test('accepts two minutes of clock skew and remembers a nonce for as long as it could be replayed', async (t) => {
@@ -137,26 +131,23 @@ test('accepts two minutes of clock skew and remembers a nonce for as long as it 
   let now = 1_800_000_000
   const authenticator = new Authenticator(replica.store, () => now * 1000)
   const words = new Int32Array(INFO_HASH.buffer)
-  const authenticate = (n: number, atSeconds: number): number => {
+  const authenticate = (n: number, atSeconds: number) => {
     const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n) }).slice(10)
     credential.parseSignedQuery('/announce', query, 0, query.length)
     authenticator.refreshClock()
     return authenticator.authenticate(credential, words, 0)
   }
-  assert.deepEqual([authenticate(1, now - 120), authenticate(2, now + 120)], [AUTH_ACCEPTED, AUTH_ACCEPTED])
-  assert.deepEqual(
-    [authenticate(3, now - 121), authenticate(4, now + hour)],
-    [SIGNATURE_CLOCK_SKEW_TOO_LARGE, SIGNATURE_CLOCK_SKEW_TOO_LARGE],
-  )
+  assert.deepEqual([authenticate(1, now - 120), authenticate(2, now + 120)], ['accepted', 'accepted'])
+  assert.deepEqual([authenticate(3, now - 121), authenticate(4, now + hour)], ['clock skew', 'clock skew'])
   now += 239
   assert.equal(
     authenticate(2, now - 119),
-    REPLAYED_NONCE,
+    'replayed nonce',
     'the nonce is remembered while its timestamp is valid',
   )
   now += 2
-  assert.equal(authenticate(2, now), AUTH_ACCEPTED)
+  assert.equal(authenticate(2, now), 'accepted')
 })
 
 test('one client key cannot fill the nonce cache and lock out other keys', (t) => {
@@ -166,7 +157,7 @@ test('one client key cannot fill the nonce cache and lock out other keys', (t) =
   const signatures = new SignatureVerifier(replica.store, new CredentialLookup(replica.store), 8)
   const now = 1_800_000_000
   let n = 0
-  const authenticate = (key: ClientKey, atSeconds: number): number => {
+  const authenticate = (key: ClientKey, atSeconds: number) => {
     const credential = new PresentedCredential()
     const query = signedTarget(key, '/announce?x=1', { hmac, atSeconds, nonce: nonce(n++) }).slice(10)
     credential.parseSignedQuery('/announce', query, 0, query.length)
@@ -175,11 +166,11 @@ test('one client key cannot fill the nonce cache and lock out other keys', (t) =
   const [greedy, modest] = keys as [ClientKey, ClientKey]
   assert.deepEqual(
     [greedy, greedy, greedy, modest, modest].map((key) => authenticate(key, now)),
-    [AUTH_ACCEPTED, AUTH_ACCEPTED, TOO_MANY_SIGNED_REQUESTS, AUTH_ACCEPTED, AUTH_ACCEPTED],
+    ['accepted', 'accepted', 'too many nonces', 'accepted', 'accepted'],
   )
   assert.equal(
     authenticate(greedy, now + 241),
-    AUTH_ACCEPTED,
+    'accepted',
     'the key is accepted again once its nonces expire',
   )
 })

@@ -14,14 +14,7 @@ import {
 import type { Store } from '../../swarm/table/store.ts'
 import { deriveClientKeySecret, MAC_LENGTH_BYTES } from './passkey.ts'
 import { CREDENTIAL_KIND_SIGNATURE, type PresentedCredential } from './presented-credential.ts'
-import {
-  AUTH_ACCEPTED,
-  BAD_SIGNATURE,
-  INVALID_CREDENTIAL,
-  REPLAYED_NONCE,
-  SIGNATURE_CLOCK_SKEW_TOO_LARGE,
-  TOO_MANY_SIGNED_REQUESTS,
-} from './rejections.ts'
+import type { AuthResult } from './rejections.ts'
 
 /** Maximum number of derived key secrets cached per thread. */
 const MAX_CACHED_SECRETS = 4096
@@ -48,24 +41,24 @@ export class SignatureVerifier {
     this.maxRememberedNonces = maxNonces
   }
 
-  /** Verifies a signature. Returns AUTH_ACCEPTED or a rejection code (rejections.ts). */
+  /** Verifies a signature. Returns 'accepted' or a rejection code (rejections.ts). */
   verify(
     { kind, credentialNumber, mac, signedBytes, signedAtUnixSeconds, nonce }: PresentedCredential,
     nowSeconds: number,
-  ): number {
+  ): AuthResult {
     const { credentialLookup } = this
-    if (kind !== CREDENTIAL_KIND_SIGNATURE) return INVALID_CREDENTIAL
+    if (kind !== CREDENTIAL_KIND_SIGNATURE) return 'invalid credential'
     if (nonce !== '' && Math.abs(nowSeconds - signedAtUnixSeconds) > SIGNED_WINDOW_SECONDS)
-      return SIGNATURE_CLOCK_SKEW_TOO_LARGE
+      return 'clock skew'
     if (!credentialLookup.loadByNumber(credentialNumber) || credentialLookup.record.kind !== 'key')
-      return BAD_SIGNATURE
+      return 'bad signature'
     const { expirySeconds } = credentialLookup.record
-    if (expirySeconds !== 0 && expirySeconds <= nowSeconds) return BAD_SIGNATURE
+    if (expirySeconds !== 0 && expirySeconds <= nowSeconds) return 'bad signature'
     const secret = this.clientKeySecretOf(credentialNumber)
-    if (secret === null) return BAD_SIGNATURE
+    if (secret === null) return 'bad signature'
     const code = createHmac('sha256', secret).update(signedBytes).digest().subarray(0, MAC_LENGTH_BYTES)
-    if (!timingSafeEqual(code, new Uint8Array(mac.buffer))) return BAD_SIGNATURE
-    return nonce === '' ? AUTH_ACCEPTED : this.checkNonce(credentialNumber, nonce, nowSeconds)
+    if (!timingSafeEqual(code, new Uint8Array(mac.buffer))) return 'bad signature'
+    return nonce === '' ? 'accepted' : this.checkNonce(credentialNumber, nonce, nowSeconds)
   }
 
   /** Returns the secret of the client key that was just looked up. */
@@ -82,7 +75,7 @@ export class SignatureVerifier {
     return derived
   }
 
-  private checkNonce(clientKeyNumber: number, nonce: string, nowSeconds: number): number {
+  private checkNonce(clientKeyNumber: number, nonce: string, nowSeconds: number): AuthResult {
     const { expirySecondsByNonce, maxRememberedNonces } = this
     for (const [old, untilSeconds] of expirySecondsByNonce) {
       if (untilSeconds >= nowSeconds) break
@@ -90,19 +83,19 @@ export class SignatureVerifier {
       this.adjustNonceCount(Number.parseInt(old, 10), -1)
     }
     const nonceKey = `${clientKeyNumber}.${nonce}`
-    if (expirySecondsByNonce.has(nonceKey)) return REPLAYED_NONCE
+    if (expirySecondsByNonce.has(nonceKey)) return 'replayed nonce'
     const usedByKey = this.nonceCountsByClientKey.get(clientKeyNumber) ?? 0
     if (
       expirySecondsByNonce.size >= maxRememberedNonces ||
       usedByKey >=
         shrinkingShareOf(maxRememberedNonces, this.expirySecondsByNonce.size, maxRememberedNonces / 4096)
     )
-      return TOO_MANY_SIGNED_REQUESTS
+      return 'too many nonces'
     // Remember the nonce for twice the allowed clock skew, because a request whose timestamp is in the future
     // can be replayed for that long.
     expirySecondsByNonce.set(nonceKey, nowSeconds + 2 * SIGNED_WINDOW_SECONDS)
     this.adjustNonceCount(clientKeyNumber, 1)
-    return AUTH_ACCEPTED
+    return 'accepted'
   }
 
   private adjustNonceCount(clientKeyNumber: number, by: number): void {

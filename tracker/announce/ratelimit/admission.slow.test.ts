@@ -9,10 +9,10 @@ import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import * as change from '../../swarm/table/change.ts'
-import { tableLimitsForMemory, transferFeedCapacity } from '../../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { WORDS_PER_CHANGE_RECORD } from '../../threads/ring.ts'
-import { ChangeAdmission, COMMIT_CHANGE, REJECT_CHANGE, SHED_CHANGE } from './admission.ts'
+import { type AdmissionVerdict, ChangeAdmission } from './admission.ts'
 
 const JOIN = change.KIND_PUT_PEER | change.STARTED_EVENT_FLAG
 const COMPLETION = change.KIND_PUT_PEER | change.COMPLETED_EVENT_FLAG | change.SEEDER_FLAG
@@ -44,7 +44,7 @@ function setUp() {
     words[change.CHANGE_PASSKEY_OFFSET] = passkey
     admission.beginBatch(state.nowMs, state.pendingChanges)
     const verdict = admission.decide(words, 0, address, 0, false)
-    if (verdict === COMMIT_CHANGE && state.storesChanges) {
+    if (verdict === 'commit' && state.storesChanges) {
       writer.beginBatch(1, 1, ++state.batchNumber)
       writer.addChanges(0, { words, at: () => 0 }, 0, 1)
       applier.apply(batchEntry(0, [writer.bytes()]))
@@ -52,9 +52,9 @@ function setUp() {
     return verdict
   }
   /** Sends `count` announces at a fixed rate. Returns how many were committed, shed and rejected. */
-  const send = (count: number, perSecond: number, announceOf: (n: number) => Announce): number[] => {
-    const counts = [0, 0, 0]
-    for (let n = 0; n < count; n++, state.nowMs += 1000 / perSecond) counts[announce(announceOf(n))]!++
+  const send = (count: number, perSecond: number, announceOf: (n: number) => Announce) => {
+    const counts = { commit: 0, shed: 0, reject: 0 }
+    for (let n = 0; n < count; n++, state.nowMs += 1000 / perSecond) counts[announce(announceOf(n))]++
     return counts
   }
   return { admission, state, announce, send }
@@ -75,22 +75,22 @@ for (const [name, clientOf] of Object.entries<(n: number) => Announce>({
           state.pendingChanges = n
           return { kind, ...clientOf(n) }
         })
-        assert.deepEqual(counts, [10_000, 0, 0])
+        assert.deepEqual(counts, { commit: 10_000, shed: 0, reject: 0 })
       }
   })
 
 test('sheds only anonymous joins in a flood, and rejects the other changes that it cannot commit', () => {
-  const cases: [Announce, number][] = [
-    [{ kind: JOIN }, SHED_CHANGE],
-    [{ kind: COMPLETION }, REJECT_CHANGE],
-    [{ kind: LEAVE }, REJECT_CHANGE],
-    [{ kind: JOIN, passkey: 7 }, REJECT_CHANGE],
-    [{ kind: change.KIND_PUT_PEER, passkey: 7 }, REJECT_CHANGE],
+  const cases: [Announce, AdmissionVerdict][] = [
+    [{ kind: JOIN }, 'shed'],
+    [{ kind: COMPLETION }, 'reject'],
+    [{ kind: LEAVE }, 'reject'],
+    [{ kind: JOIN, passkey: 7 }, 'reject'],
+    [{ kind: change.KIND_PUT_PEER, passkey: 7 }, 'reject'],
   ]
   for (const [flood, verdict] of cases) {
     const counts = setUp().send(100_000, 50_000, (n) => ({ ...flood, torrent: 1 + n }))
-    assert.ok(counts[verdict]! > 50_000, `${counts}`)
-    assert.equal(counts[COMMIT_CHANGE]! + counts[verdict]!, 100_000)
+    assert.ok(counts[verdict] > 50_000, JSON.stringify(counts))
+    assert.equal(counts.commit + counts[verdict], 100_000)
   }
 })
 
@@ -99,14 +99,14 @@ test("commits leaves and passkey announces during a neighbor's flood of joins", 
   send(100_000, 50_000, (n) => ({ torrent: 1 + n }))
   assert.deepEqual(
     [announce({}), announce({ kind: LEAVE }), announce({ passkey: 7 })],
-    [SHED_CHANGE, COMMIT_CHANGE, COMMIT_CHANGE],
+    ['shed', 'commit', 'commit'],
   )
 })
 
 test('a flood with one passkey does not limit another passkey at the same address', () => {
   const { send, announce } = setUp()
   send(100_000, 50_000, () => ({ passkey: 7 }))
-  for (let n = 0; n < 1000; n++) assert.equal(announce({ passkey: 8 }), COMMIT_CHANGE)
+  for (let n = 0; n < 1000; n++) assert.equal(announce({ passkey: 8 }), 'commit')
 })
 
 test('bursts leave a quarter of the queue of uncommitted changes to other clients', () => {
@@ -115,7 +115,7 @@ test('bursts leave a quarter of the queue of uncommitted changes to other client
   state.pendingChanges = 25_000
   assert.deepEqual(
     [announce({}), announce({ kind: LEAVE }), announce({ address: 0x09090909, torrent: 2 })],
-    [SHED_CHANGE, REJECT_CHANGE, COMMIT_CHANGE],
+    ['shed', 'reject', 'commit'],
   )
 })
 
@@ -124,7 +124,7 @@ test('commits all joins of a large swarm behind one public SNAT address', () => 
   state.storesChanges = true
   assert.deepEqual(
     send(10_000, 100, (n) => ({ port: 1 + n })),
-    [10_000, 0, 0],
+    { commit: 10_000, shed: 0, reject: 0 },
   )
 })
 
@@ -132,7 +132,7 @@ test("commits a seedbox's burst with a passkey during an anonymous flood of leav
   const { send } = setUp()
   send(100_000, 50_000, () => ({ kind: LEAVE }))
   const counts = send(20_000, 100_000, (n) => (n % 2 === 0 ? { kind: LEAVE } : { torrent: n, passkey: 7 }))
-  assert.ok(counts[COMMIT_CHANGE]! >= 10_000, `${counts}`)
+  assert.ok(counts.commit >= 10_000, JSON.stringify(counts))
 })
 
 test('rejects a passkey that has written a quarter of the transfer feed, until the next hour', () => {
@@ -145,13 +145,13 @@ test('rejects a passkey that has written a quarter of the transfer feed, until t
   })
   const verdictOf = (user: string) => admission.decide(site.changeRecordOf({ user }), 0, PUBLIC_IP, 0, false)
   site.announce({ event: 'started' })
-  for (let up = 1; up <= transferFeedCapacity(SMALL_LIMITS) / 4; up++) {
-    assert.equal(verdictOf('ada'), COMMIT_CHANGE)
+  for (let up = 1; up <= SMALL_LIMITS.feedLines / 4; up++) {
+    assert.equal(verdictOf('ada'), 'commit')
     site.announce({ up })
   }
-  assert.deepEqual([verdictOf('ada'), verdictOf('solo')], [REJECT_CHANGE, COMMIT_CHANGE])
+  assert.deepEqual([verdictOf('ada'), verdictOf('solo')], ['reject', 'commit'])
   site.advanceSeconds(3600)
-  assert.equal(verdictOf('ada'), COMMIT_CHANGE)
+  assert.equal(verdictOf('ada'), 'commit')
 })
 
 test('a passkey that has used its share of the transfer feed does not affect other passkeys', () => {
@@ -163,7 +163,7 @@ test('a passkey that has used its share of the transfer feed does not affect oth
     site.applier.apply(
       addCredentialEntry({ ...common, name, initialSigningKeyBytes: new Uint8Array(64).fill(1) }),
     )
-  for (let up = 0; up <= transferFeedCapacity(SMALL_LIMITS) / 4; up++)
+  for (let up = 0; up <= SMALL_LIMITS.feedLines / 4; up++)
     site.announce({ up, ...(up === 0 ? { event: 'started' } : {}) })
   const isLimited = (name: string) =>
     feed.hasUsedShare(findCredentialByName(site.store, 'passkey', name)!.number)
@@ -174,7 +174,7 @@ test('500 clients behind one public address can join and leave one swarm any num
   const { send, state } = setUp()
   state.storesChanges = true
   const counts = send(20_000, 100, (n) => ({ port: 1 + (n % 500), kind: n % 1000 < 500 ? JOIN : LEAVE }))
-  assert.deepEqual(counts, [20_000, 0, 0])
+  assert.deepEqual(counts, { commit: 20_000, shed: 0, reject: 0 })
 })
 
 test('limits the joins of each address and passkey in a nearly full table, but not their leaves', () => {
@@ -182,14 +182,11 @@ test('limits the joins of each address and passkey in a nearly full table, but n
   admission.maxJoinsPerSender = 1000
   assert.deepEqual(
     send(1500, 100, (n) => ({ torrent: 1 + n })),
-    [1000, 500, 0],
+    { commit: 1000, shed: 500, reject: 0 },
   )
   assert.deepEqual(
     send(1500, 100, (n) => ({ torrent: 1 + n, passkey: 7 })),
-    [1000, 0, 500],
+    { commit: 1000, shed: 0, reject: 500 },
   )
-  assert.deepEqual(
-    [announce({ kind: LEAVE }), announce({ address: 0x09090909 })],
-    [COMMIT_CHANGE, COMMIT_CHANGE],
-  )
+  assert.deepEqual([announce({ kind: LEAVE }), announce({ address: 0x09090909 })], ['commit', 'commit'])
 })

@@ -23,18 +23,16 @@ const {
   KIND_REMOVE_PEER,
 } = change
 
-/** Admission result: queue the change for the Raft log, and respond after its commit. */
-export const COMMIT_CHANGE = 0
-/**
- * Admission result: respond with peers and a short interval, but store
- * nothing. The client's next announce repeats the change.
- */
-export const SHED_CHANGE = 1
-/**
- * Admission result: do not acknowledge the announce, because no later announce would repeat its change. It is
- * a leave, a completion or an announce with a passkey.
- */
-export const REJECT_CHANGE = 2
+export type AdmissionVerdict =
+  /** Queue the change for the Raft log, and respond after its commit. */
+  | 'commit'
+  /** Respond with peers and a short interval, but store nothing. The next announce repeats the change. */
+  | 'shed'
+  /**
+   * Do not acknowledge the announce, because no later one would repeat its change. It is a leave, a
+   * completion or an announce with a passkey.
+   */
+  | 'reject'
 
 /** Approximate time until a peer that stops announcing expires, in milliseconds. */
 const PEER_LIFETIME_MS = 3_600_000
@@ -82,18 +80,24 @@ export class ChangeAdmission {
   }
 
   /**
-   * Returns COMMIT_CHANGE, SHED_CHANGE or REJECT_CHANGE for the change record at words[at..]. The client's
+   * Decides on the change record at words[at..]. The client's
    * address is given as words in network order; IPv4 uses only the first.
    */
-  decide(words: Int32Array, at: number, address0: number, address1: number, isIpv6: boolean): number {
+  decide(
+    words: Int32Array,
+    at: number,
+    address0: number,
+    address1: number,
+    isIpv6: boolean,
+  ): AdmissionVerdict {
     const { rateLimiter } = this
     const word0 = words[at]!
     const hasPasskey = (word0 & HAS_PASSKEY_FLAG) !== 0
-    if (hasPasskey && this.feed.hasUsedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return REJECT_CHANGE
+    if (hasPasskey && this.feed.hasUsedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return 'reject'
     const isLeave = (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
     // A leave or completion is not looked up in the table: the peer's join may not have been applied here.
     const mustCommit = hasPasskey || isLeave || (word0 & COMPLETED_EVENT_FLAG) !== 0
-    const notAdmitted = mustCommit ? REJECT_CHANGE : SHED_CHANGE
+    const notAdmitted = mustCommit ? 'reject' : 'shed'
     const torrent = words[at + CHANGE_INFO_HASH_OFFSET + 1]!
     const senderKey = hasPasskey
       ? rateLimiter.passkeyKeyOf(words[at + CHANGE_PASSKEY_OFFSET]!)
@@ -102,8 +106,8 @@ export class ChangeAdmission {
       ? rateLimiter.admitPasskey(senderKey)
       : rateLimiter.admitAddress(address0, address1, isIpv6, torrent, mustCommit)
     if (!isAdmitted) return notAdmitted
-    if (isLeave) return COMMIT_CHANGE
-    return this.admitWithinPeerLimit(words, at, senderKey) ? COMMIT_CHANGE : notAdmitted
+    if (isLeave) return 'commit'
+    return this.admitWithinPeerLimit(words, at, senderKey) ? 'commit' : notAdmitted
   }
 
   /** Counts a possible join. Returns false if it would add a peer beyond its sender's limit. */

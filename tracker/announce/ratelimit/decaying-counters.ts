@@ -2,13 +2,22 @@
 // interval. A new key evicts the lowest counter in its set, so heavy hitters stay and no key inherits
 // another's count. Nothing is allocated after construction, and the caller supplies the time.
 
+import { int32 } from '../../swarm/records/fields.ts'
+import { defineRecord } from '../../swarm/records/record.ts'
+
+const COUNTER = defineRecord({
+  /** 0 in a free slot. */
+  key: int32,
+  count: int32,
+  /** The halving period in which `count` was last updated. */
+  period: int32,
+  padding: int32,
+})
 /** Slots per set of the set-associative counter table. One set fills a cache line. */
 const SLOTS_PER_ASSOCIATIVE_SET = 4
-/**
- * Words per slot: the key (0 if free), its count, the halving period in which the count was last updated, and
- * an unused word.
- */
-const WORDS_PER_SLOT = 4
+const WORDS_PER_SLOT = COUNTER.wordCount
+// Through views, admitting a request took up to twice as long.
+const { key: KEY, count: COUNT, period: PERIOD } = COUNTER.offsets
 const WORDS_PER_SET = SLOTS_PER_ASSOCIATIVE_SET * WORDS_PER_SLOT
 
 /**
@@ -20,7 +29,7 @@ export const COUNT_HALVING_INTERVAL_MS = 4000
 const MAX_COUNT = 1 << 24
 
 export class DecayingCounters {
-  private readonly slotWords: Int32Array
+  declare private readonly counters: Int32Array
   private readonly hashToSetIndexShift: number
   private readonly hashSeed: number
   private readonly halvingIntervalMs: number
@@ -31,7 +40,7 @@ export class DecayingCounters {
    * evict.
    */
   constructor(slots: number, seed: number, halvingIntervalMs = COUNT_HALVING_INTERVAL_MS) {
-    this.slotWords = new Int32Array(slots * WORDS_PER_SLOT)
+    this.counters = new Int32Array(slots * WORDS_PER_SLOT)
     this.hashToSetIndexShift = 32 - Math.log2(slots / SLOTS_PER_ASSOCIATIVE_SET)
     this.hashSeed = seed
     this.halvingIntervalMs = halvingIntervalMs
@@ -49,7 +58,7 @@ export class DecayingCounters {
 
   /** Adds `cost` to a key's decaying count and returns the new count. */
   addToCount(key: number, cost: number): number {
-    const { slotWords, halvingPeriodIndex } = this
+    const { counters, halvingPeriodIndex } = this
     // Key 0 is reserved for free slots.
     const storedKey = key === 0 ? 1 : key
     const first =
@@ -57,21 +66,22 @@ export class DecayingCounters {
     let victim = first
     let victimCount = MAX_COUNT + 1
     for (let at = first; at < first + WORDS_PER_SET; at += WORDS_PER_SLOT) {
-      const elapsedHalvings = halvingPeriodIndex - slotWords[at + 2]!
-      const count = elapsedHalvings > 30 ? 0 : slotWords[at + 1]! >> elapsedHalvings
-      if (slotWords[at] === storedKey) {
-        const now = Math.min(count + cost, MAX_COUNT)
-        slotWords[at + 1] = now
-        slotWords[at + 2] = halvingPeriodIndex
-        return now
-      }
+      const elapsedHalvings = halvingPeriodIndex - counters[at + PERIOD]!
+      const count = elapsedHalvings > 30 ? 0 : counters[at + COUNT]! >> elapsedHalvings
+      if (counters[at + KEY]! === storedKey)
+        return this.write(at, storedKey, Math.min(count + cost, MAX_COUNT))
       if (count >= victimCount) continue
       victim = at
       victimCount = count
     }
-    slotWords[victim] = storedKey
-    slotWords[victim + 1] = cost
-    slotWords[victim + 2] = halvingPeriodIndex
-    return cost
+    return this.write(victim, storedKey, cost)
+  }
+
+  private write(at: number, key: number, count: number): number {
+    const { counters } = this
+    counters[at + KEY] = key
+    counters[at + COUNT] = count
+    counters[at + PERIOD] = this.halvingPeriodIndex
+    return count
   }
 }

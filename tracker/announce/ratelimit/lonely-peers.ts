@@ -6,6 +6,9 @@
 // limited number of them per second. The state is local to a front end and is not replicated. Nothing here
 // allocates.
 
+import { int32 } from '../../swarm/records/fields.ts'
+import { defineRecord } from '../../swarm/records/record.ts'
+import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 import * as change from '../../swarm/table/change.ts'
 
 const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, CHANGE_PEER_DETAILS_OFFSET } = change
@@ -33,8 +36,7 @@ const GRANT_BURST_PER_ADDRESS = 1000
 
 const ADDRESS_SLOTS_LOG2 = 12
 const WAITING_PEER_SLOTS_LOG2 = 15
-/** A waiting peer's slot holds its hash, the second in which it began to wait, and the slot's expiry. */
-const WORDS_PER_WAITING_PEER = 3
+const WAITING_PEER = defineRecord({ hash: int32, sinceSeconds: int32, expirySeconds: int32 })
 
 /** Returns the interval for a peer that has been lonely for `waitedSeconds`. */
 function intervalAfterWaiting(waitedSeconds: number): number {
@@ -66,7 +68,9 @@ export class LonelyPeerIntervals {
    */
   private readonly allowanceFullAt = new Int32Array(1 << ADDRESS_SLOTS_LOG2)
   /** A direct-mapped cache. A peer that was evicted gets the steady interval and begins to wait again. */
-  private readonly waitingPeers = new Int32Array(WORDS_PER_WAITING_PEER << WAITING_PEER_SLOTS_LOG2)
+  private readonly waitingPeers = WAITING_PEER.over(
+    new Int32Array(WAITING_PEER.wordCount << WAITING_PEER_SLOTS_LOG2),
+  )
 
   constructor(budget: ShortIntervalBudget, seed: number) {
     this.budget = budget
@@ -89,23 +93,24 @@ export class LonelyPeerIntervals {
     const usedGrants = Math.max(0, allowanceFullAt[addressSlot]! - nowInGrants)
     if (usedGrants >= GRANT_BURST_PER_ADDRESS) return normalSeconds
 
-    let peerHash = mixHash(addressHash, word0 >>> 16)
-    for (let i = 0; i < 5; i++) peerHash = mixHash(peerHash, words[at + CHANGE_INFO_HASH_OFFSET + i]!)
-    const { waitingPeers } = this
-    const slot = (peerHash >>> (32 - WAITING_PEER_SLOTS_LOG2)) * WORDS_PER_WAITING_PEER
-    if ((word0 & STARTED_EVENT_FLAG) !== 0) waitingPeers[slot + 1] = nowSeconds
-    else if (waitingPeers[slot] !== peerHash || waitingPeers[slot + 2]! < nowSeconds)
-      waitingPeers[slot + 1] = nowSeconds - STEADY_INTERVAL_SECONDS
+    let peerHash = mixHash(addressHash, change.networkPortOf(word0))
+    for (let i = 0; i < INFO_HASH_WORDS; i++)
+      peerHash = mixHash(peerHash, words[at + CHANGE_INFO_HASH_OFFSET + i]!)
+    const slot = peerHash >>> (32 - WAITING_PEER_SLOTS_LOG2)
+    const peer = this.waitingPeers.moveTo(slot * WAITING_PEER.wordCount)
+    if ((word0 & STARTED_EVENT_FLAG) !== 0) peer.sinceSeconds = nowSeconds
+    else if (peer.hash !== peerHash || peer.expirySeconds < nowSeconds)
+      peer.sinceSeconds = nowSeconds - STEADY_INTERVAL_SECONDS
     const obeys = OBEYING_CLIENTS.includes(clientCodeOf(words[at + CHANGE_PEER_DETAILS_OFFSET]!))
     const minSeconds = Math.max(budget.minIntervalSeconds, obeys ? 0 : OTHER_CLIENTS_MIN_SECONDS)
-    const wantedSeconds = intervalAfterWaiting(nowSeconds - waitingPeers[slot + 1]!)
+    const wantedSeconds = intervalAfterWaiting(nowSeconds - peer.sinceSeconds)
     const seconds = Math.min(
       normalSeconds,
       Math.max(wantedSeconds, Math.ceil(minSeconds / MIN_JITTER_FACTOR)),
     )
-    waitingPeers[slot] = peerHash
+    peer.hash = peerHash
     // A peer that returns much later than this was not lonely in between, and got a normal interval.
-    waitingPeers[slot + 2] = nowSeconds + seconds + (normalSeconds >> 1)
+    peer.expirySeconds = nowSeconds + seconds + (normalSeconds >> 1)
     if (seconds < normalSeconds) {
       allowanceFullAt[addressSlot] = nowInGrants + usedGrants + 1
       budget.spendShortInterval()

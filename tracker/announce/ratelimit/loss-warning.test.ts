@@ -3,20 +3,23 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PacketLossWarning } from './loss-warning.ts'
-import { ACTION_SERVED, type TopTalker } from './top-talkers.ts'
+import type { TopTalker } from './top-talkers.ts'
 
-function makeTalker(keyTypeCode: number, bytes: number[], trafficShare: number): TopTalker {
+function makeTalker(kind: TopTalker['kind'], bytes: number[], trafficShare: number): TopTalker {
   return {
-    keyTypeCode,
+    kind,
     trafficShare,
     requestsPerSecond: 1e6 * trafficShare,
-    actionCode: ACTION_SERVED,
+    action: 'served',
     prefixOrInfoHash: Uint8Array.from({ length: 20 }, (_, i) => bytes[i] ?? 0),
   }
 }
 
-const floodTalkers = [makeTalker(4, [198, 51, 100], 0.4), makeTalker(6, [0x20, 1, 0xd, 0xb8, 0, 7], 0.2)]
-const honestTalkers = [makeTalker(4, [203, 0, 113], 0.01)]
+const floodTalkers = [
+  makeTalker('ipv4', [198, 51, 100], 0.4),
+  makeTalker('ipv6', [0x20, 1, 0xd, 0xb8, 0, 7], 0.2),
+]
+const honestTalkers = [makeTalker('ipv4', [203, 0, 113], 0.01)]
 
 test('names the top senders during packet loss and keeps the same names for one more minute', () => {
   const lossWarning = new PacketLossWarning()

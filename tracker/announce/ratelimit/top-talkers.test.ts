@@ -2,13 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  ACTION_RATE_LIMITED,
-  ACTION_SERVED,
-  createTopTalkersBuffer,
-  readTopTalkers,
-  TopTalkersSampler,
-} from './top-talkers.ts'
+import { createTopTalkersBuffer, readTopTalkers, TopTalkersSampler } from './top-talkers.ts'
 
 test('estimates rates and shares of networks and torrents across all front ends', () => {
   const buffers = [createTopTalkersBuffer(), createTopTalkersBuffer()]
@@ -29,14 +23,14 @@ test('estimates rates and shares of networks and torrents across all front ends'
           0,
           false,
           weight,
-          heavy ? ACTION_RATE_LIMITED : ACTION_SERVED,
+          heavy ? 'rate limited' : 'served',
         )
         if (heavy) talkers.recordTorrentSample(hash, 0, weight)
       }
     }
   const { networks, torrents } = readTopTalkers(buffers, nowMs)
   assert.deepEqual([...networks[0]!.prefixOrInfoHash.subarray(0, 4)], [0xc0, 2, 10, 0])
-  assert.equal(networks[0]!.actionCode, ACTION_RATE_LIMITED)
+  assert.equal(networks[0]!.action, 'rate limited')
   assert.ok(Math.abs(networks[0]!.requestsPerSecond / 20_000 - 1) < 0.2, `${networks[0]!.requestsPerSecond}`)
   assert.ok(Math.abs(networks[0]!.trafficShare * 3 - 1) < 0.2, `${networks[0]!.trafficShare}`)
   assert.equal(networks.length, 20)

@@ -6,7 +6,6 @@ import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { MB, TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { shardEntry } from '../../swarm/slots/commands.ts'
-import { CTRL_BOOTSTRAP_OFFSET } from '../../swarm/table/layout.ts'
 import { ctlCommand } from './main.ts'
 
 async function startReplica(t: TestContext) {
@@ -72,7 +71,7 @@ test('a cursor that is too old, malformed, or from another history is an error',
   }
   diverged.site.announce({}, { event: 'started' }, { up: 2 })
   assert.match(await failureOf(diverged, cursor), /names a transfer that this feed does not have/)
-  diverged.site.store.controlWords[CTRL_BOOTSTRAP_OFFSET] = 1
+  diverged.site.store.control.clusterId[0] = 1
   assert.match(await failureOf(diverged, beginning), /another cluster/)
   assert.match(await failureOf(replica, '17'), /invalid cursor "17"/)
   const feed = new TransferFeed(replica.site.store)

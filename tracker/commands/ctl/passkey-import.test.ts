@@ -9,7 +9,6 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
 import { Authenticator } from '../../announce/auth/authenticator.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
-import { AUTH_ACCEPTED } from '../../announce/auth/rejections.ts'
 import { ctlCommand } from './main.ts'
 import { parsePasskeyCsv } from './passkey-csv.ts'
 
@@ -41,7 +40,7 @@ async function setUp(t: TestContext, options: Parameters<typeof startControlApiF
   const isValid = (passkey: string): boolean => {
     const credential = new PresentedCredential()
     credential.parsePasskeyText(passkey, 0, passkey.length)
-    return new Authenticator(fixture.store).authenticate(credential, new Int32Array(5), 0) === AUTH_ACCEPTED
+    return new Authenticator(fixture.store).authenticate(credential, new Int32Array(5), 0) === 'accepted'
   }
   return { ...fixture, run, importLines, isValid }
 }

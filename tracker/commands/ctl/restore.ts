@@ -25,7 +25,7 @@ import {
 import { prepareDataDir } from '../../replica-thread/data-dir.ts'
 import { loadBackupFile, writeRestoredLog } from '../../replica-thread/restore.ts'
 import type { BackupHeader } from '../../swarm/backup/records.ts'
-import { toBytes } from '../../swarm/slots/commands.ts'
+import { toBytes } from '../../swarm/records/record.ts'
 import { MAX_PREVIEW_EXAMPLES } from '../../swarm/snapshot/difference.ts'
 import { ACCOUNTS_CHUNK_MARKER, MAX_CHUNK_WORDS } from '../../swarm/snapshot/restore-chunks.ts'
 import {

@@ -6,6 +6,7 @@ import { type ClientHttp2Session, connect as connectHttp2, constants } from 'nod
 import { type AddressInfo, connect, createServer } from 'node:net'
 import { test } from 'node:test'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
+import { APPLIED } from '../../threads/outcome.ts'
 import {
   checkTimeoutsAsIfElapsed,
   get,
@@ -94,7 +95,7 @@ test('advertises a limit of 100 streams and serves that many at once', async (t)
   assert.equal(settings.maxConcurrentStreams, 100)
   const pending = Array.from({ length: 100 }, (_, n) => send(session, `/announce?${testAnnounceQuery(n)}`))
   await waitUntil(() => frontEnd.counters().pendingNow === 100)
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   for (const { status } of await Promise.all(pending)) assert.equal(status, 200)
   session.close()
@@ -112,7 +113,7 @@ test('releases all state of streams that the client resets', async (t) => {
   }
   const last = send(session, `/announce?${testAnnounceQuery(99, { infoHash: twentyBytesFilledWith(9) })}`)
   await waitUntil(() => frontEnd.counters().pendingNow === 21)
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   assert.equal((await last).status, 200)
   assert.equal(frontEnd.counters().clientDisconnected, 20)
@@ -127,7 +128,7 @@ test('on shutdown, completes pending requests and then closes the connection', a
   await waitUntil(() => frontEnd.counters().pendingNow === 1)
   const closed = once(session, 'close')
   const stopped = frontEnd.stop()
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
   await stopped
@@ -196,7 +197,7 @@ test("resets a stream whose request times out and keeps serving the connection's
   await closed
   assert.equal(incomplete.rstCode, constants.NGHTTP2_CANCEL)
   assert.deepEqual([frontEnd.counters().streamsTimedOut, frontEnd.counters().sessionsTimedOut], [1, 0])
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
   session.close()
@@ -250,7 +251,7 @@ test('responds to a client that has half-closed its connection', async (t) => {
   const pending = send(session, `/announce?${testAnnounceQuery(1)}`)
   await waitUntil(() => frontEnd.counters().pendingNow === 1)
   upstream.end()
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
   await waitUntil(() => frontEnd.counters().connectionsNow === 0)

@@ -7,6 +7,7 @@ import { connect } from 'node:net'
 import { test } from 'node:test'
 import { scrapeQuery } from '@skep/wire/tracker/http-tracker.ts'
 import { announceCount } from '../../announce/fixtures/counts.ts'
+import { APPLIED } from '../../threads/outcome.ts'
 import { setUp, testAnnounceQuery, twentyBytesFilledWith } from './fixtures/client.ts'
 
 const { port, frontEnd: front, replica } = await setUp(null, { trustedProxies: ['127.0.0.2'] })
@@ -166,7 +167,7 @@ test('a half-closed client gets the response to an announce that awaited commit'
   replica.commitResultToReport = null
   const pending = send(VARIANTS['half-closed']!, 'GET', announceTarget(8))
   while (front.counters().pendingNow === 0) await new Promise((resolve) => setImmediate(resolve))
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   assert.equal((await pending).status, 200)
 })

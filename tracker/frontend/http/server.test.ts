@@ -15,8 +15,8 @@ import {
 } from '@skep/wire/tracker/http-tracker.ts'
 import { announceCount } from '../../announce/fixtures/counts.ts'
 import { accessListChangeEntry } from '../../swarm/entries/entry.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
-import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { SERVING, WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import {
@@ -340,8 +340,8 @@ test('a committed announce waits for a replica thread that is preempted while it
   await setImmediate()
   replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
-  replica.store.torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  replica.store.torrentRecords[TORRENT.offsets.seqlock]!++
   for (let i = 0; i < 100; i++) await setImmediate()
-  replica.store.torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  replica.store.torrentRecords[TORRENT.offsets.seqlock]!++
   assert.equal((await response).status, 200)
 })

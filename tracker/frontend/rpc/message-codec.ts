@@ -11,6 +11,7 @@ import type {
   ScrapeResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import type { PresentedCredential, SignedRpcFields } from '../../announce/auth/presented-credential.ts'
+import type { Outcome } from '../../announce/outcomes.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import type { Publication } from '../../swarm/table/publications.ts'
 import type { RequestCodec } from '../http/announce/codec.ts'
@@ -129,7 +130,7 @@ export class RpcAnnounceScrapeCodec implements RequestCodec, ResponseRecipient {
     }
   }
 
-  onFailed(outcome: number, reason: string): void {
+  onFailed(outcome: Outcome, reason: string): void {
     this.failure = new ConnectError(reason, FAILURE_CODES[outcome] ?? Code.Unavailable)
   }
 

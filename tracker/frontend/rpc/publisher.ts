@@ -19,12 +19,8 @@ import * as v from 'valibot'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import { protobufJson, rpcErrorSchema } from '../../shard/transport/protobuf.ts'
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
-import {
-  decodePublication,
-  encodePublicationRecord,
-  type Publication,
-} from '../../swarm/table/publications.ts'
+import { toWords } from '../../swarm/records/record.ts'
+import { encodePublicationRecord, type Publication } from '../../swarm/table/publications.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { HttpCounts } from '../http/request/counters.ts'
@@ -206,7 +202,7 @@ export class Publisher {
     const { rowReader } = this
     const k = rowReader.findTorrentOffset(toWords(infoHash), 0)
     return k >= 0 && rowReader.tryReadTorrent(k) && rowReader.isPublished
-      ? decodePublication(rowReader.publishedMetadataWords)
+      ? rowReader.publication.decode()
       : null
   }
 }

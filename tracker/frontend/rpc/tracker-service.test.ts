@@ -11,7 +11,7 @@ import { ViolationsSchema } from '@bufbuild/protovalidate/gen/buf/validate/valid
 import { Code, ConnectError, createClient, type Transport } from '@connectrpc/connect'
 import { createConnectTransport, createGrpcTransport, createGrpcWebTransport } from '@connectrpc/connect-node'
 import { AnnounceRequest_Event as Event, Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
+import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import {
   announce as byQuery,
   scrape as byScrape,
@@ -228,7 +228,7 @@ test('returns unavailable if a commit is rejected and deadline_exceeded if its r
   replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
   const unknown = await postJson('Announce', announceBody(3))
   assert.deepEqual([unknown.status, unknown.answer.code], [504, 'deadline_exceeded'])
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
 })
 
 test('a client deadline ends the call, but the change may still be applied', async (t) => {
@@ -241,7 +241,7 @@ test('a client deadline ends the call, but the change may still be applied', asy
   t.mock.timers.tick(50)
   await assert.rejects(call, { code: Code.DeadlineExceeded })
   t.mock.timers.reset()
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   await waitUntil(() => front.counters().pendingNow === 0)
   const { swarms } = await client.scrape({ infoHashes: [twentyBytesFilledWith(5)] })
@@ -382,7 +382,7 @@ test('releases all state when a client disconnects during a pending call', async
   stream.close(8)
   await waitUntil(() => frontEnd.counters().callsNow === 0)
   session.close()
-  replica.commitResultToReport = 1
+  replica.commitResultToReport = APPLIED
   replica.applyQueuedChanges()
   await waitUntil(() => frontEnd.counters().pendingNow === 0)
   assert.deepEqual(

@@ -14,12 +14,10 @@ import {
   type UdpResponse,
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { announceCount } from '../../announce/fixtures/counts.ts'
-import {
-  CONNECTION_ID_KEY_STATE_WORDS,
-  CONNECTION_ID_WINDOW_MS,
-} from '../../swarm/credentials/connection-id.ts'
+import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
-import { CTRL_CONNECTION_ID_KEYS_OFFSET, TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
+import { CONTROL } from '../../swarm/records/control.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import { allocateFrontEndRings } from '../../threads/producer.ts'
@@ -237,7 +235,7 @@ test('retries a re-announce while its swarm is being modified, and sends it thro
 
   const { torrentRecords } = new Store(replica.storeBuffers)
   // Toggle the first torrent's seqlock, which marks its swarm as being modified or as readable again.
-  const writing = (): void => void torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  const writing = (): void => void torrentRecords[TORRENT.offsets.seqlock]!++
   writing()
   assert.deepEqual(kindsAndTransactionIds(exchange(regularAnnounce(id, 2))), [])
   assert.equal(loop.shouldYield, false)
@@ -270,10 +268,10 @@ test('a postponed re-announce does not undo a later stopped announce', () => {
   loop.runIteration()
   responses()
   const { torrentRecords } = new Store(replica.storeBuffers)
-  torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  torrentRecords[TORRENT.offsets.seqlock]!++
   assert.deepEqual(kindsAndTransactionIds(exchange(regularAnnounce(id, 2))), [])
   exchange(startedAnnounce(id, 2, EVENT_STOPPED))
-  torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  torrentRecords[TORRENT.offsets.seqlock]!++
   replica.applyQueuedChanges()
   for (let i = 0; i < 3; i++) {
     loop.runIteration()
@@ -333,22 +331,13 @@ test('responds exactly once to a connect request if the read lease expires befor
 test('serves connect requests queued before bootstrap once the connection ID key is known, even without a lease', () => {
   const replica = new LocalReplica(16 << 20)
   const words = replica.store.controlWords
-  const keys = [
-    ...words.subarray(
-      CTRL_CONNECTION_ID_KEYS_OFFSET,
-      CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
-    ),
-  ]
-  words.fill(
-    0,
-    CTRL_CONNECTION_ID_KEYS_OFFSET,
-    CTRL_CONNECTION_ID_KEYS_OFFSET + CONNECTION_ID_KEY_STATE_WORDS,
-  )
+  const keys = [...words.subarray(CONTROL.offsets.connectionIdKey, CONTROL.offsets.connectionIdKeyWindow + 1)]
+  words.fill(0, CONTROL.offsets.connectionIdKey, CONTROL.offsets.connectionIdKeyWindow + 1)
   const { servingState, loop, responses, exchange } = createWorker(replica)
   servingState.setLeaseUntil(0)
   assert.deepEqual(exchange(connectRequest(1), scrapeRequest(0n, 2), connectRequest(3)), [])
   assert.deepEqual(exchange(connectRequest(4)), [])
-  words.set(keys, CTRL_CONNECTION_ID_KEYS_OFFSET)
+  words.set(keys, CONTROL.offsets.connectionIdKey)
   loop.runIteration()
   const now = responses()
   assert.deepEqual(kindsAndTransactionIds(now), ['connect 1', 'connect 3', 'connect 4'])

@@ -7,12 +7,17 @@
 import { EXPIRED, NO_LEADER } from '../../announce/outcomes.ts'
 import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
 import { MAX_BATCH_SIZE } from '../../threads/batch-delay.ts'
-import { APPLIED, COMMIT_OUTCOME_UNKNOWN, type OutcomeRing } from '../../threads/outcome.ts'
+import {
+  APPLIED,
+  type ChangeCommitResult,
+  COMMIT_OUTCOME_UNKNOWN,
+  type OutcomeRing,
+} from '../../threads/outcome.ts'
 import type { ChangeRing, WordRing } from '../../threads/ring.ts'
 import { type SharedReplicaState, STOPPING } from '../../threads/state.ts'
 import { HeavySenderBacklog } from './filter/backlog.ts'
 import type { SenderFilter } from './filter/sender-filter.ts'
-import { ACTION_ANNOUNCE, isEventAnnounce, looksLikeConnect } from './protocol/constants.ts'
+import { ACTION_ANNOUNCE, isEventAnnounce, looksLikeConnect, REQUEST } from './protocol/constants.ts'
 import type { PacketHandler } from './protocol/packet.ts'
 import type { PendingCommits } from './protocol/pending.ts'
 import { looksLikeRequest, RequestQueue } from './protocol/request-queue.ts'
@@ -239,7 +244,7 @@ export class WorkerLoop {
     return busy
   }
 
-  private processCommitResult(slot: number, outcome: number): boolean {
+  private processCommitResult(slot: number, outcome: ChangeCommitResult): boolean {
     const { counts, pendingCommits, packetHandler } = this.options
     const socketState = this.socketStates[pendingCommits.socketIndexes[slot]!]!
     const { outbox } = socketState.socket
@@ -341,8 +346,8 @@ export class WorkerLoop {
     if (!packetHandler.pipeline.routes.isSharded) return true
     const { queue } = packetHandler.forwarded!
     const w = i * inbox.strideWords
-    const hasInfoHash = inbox.words[w + 2] === ACTION_ANNOUNCE && inbox.lengthOf(i) >= 36
-    if (hasInfoHash) return queue.servesTorrent(inbox.words, w + 4)
+    const hasInfoHash = inbox.words[w + REQUEST.action] === ACTION_ANNOUNCE && inbox.lengthOf(i) >= 36
+    if (hasInfoHash) return queue.servesTorrent(inbox.words, w + REQUEST.infoHash)
     return queue.isLowestLiveShard
   }
 

@@ -10,6 +10,7 @@ import { torrentRequestSchema } from '@skep/wire/tracker/web-request.ts'
 import type { WebRequest } from '@skep/wire/tracker/web-tracker.ts'
 import * as v from 'valibot'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
+import type { Outcome } from '../../announce/outcomes.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import type { ShardClient, SwarmCounts } from '../../shard/forward/client.ts'
 import type { Channel } from '../../shard/transport/channels.ts'
@@ -132,7 +133,7 @@ export type ShardProxyOptions = {
   readonly now: () => number
   /** Passes a request to this replica's tracker. */
   readonly handleRequest: (client: Client, request: WebRequest, arrivedAtMs: number) => void
-  readonly reject: (client: Client, request: WebRequest, outcome: number) => void
+  readonly reject: (client: Client, request: WebRequest, outcome: Outcome) => void
   readonly onClientClosed: (client: Client) => void
 }
 
@@ -194,7 +195,7 @@ export class ShardProxy {
   }
 
   /** Records the outcome of an announce other than `stopped`, at the replica that holds the socket. */
-  onPeerOutcome(client: Client, key: string, outcome: number): void {
+  onPeerOutcome(client: Client, key: string, outcome: Outcome): void {
     if (client instanceof RemoteClient) return void client.respond({ key, outcome })
     const peer = this.peerOf(client, key)
     if (peer === undefined) return
@@ -331,7 +332,7 @@ export class ShardProxy {
   ): void {
     if (response === null) return
     if ('text' in response) client.send(response.text)
-    else if ('outcome' in response) this.onPeerOutcome(client, response.key, response.outcome)
+    else if ('outcome' in response) this.onPeerOutcome(client, response.key, response.outcome as Outcome)
     else if ('moved' in response) this.park(client, response.moved, this.options.now() - response.ageMs)
     else this.markPeerMoved(client, response.movedPeer, shard)
   }

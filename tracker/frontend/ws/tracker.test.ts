@@ -18,9 +18,9 @@ import {
 } from '../../swarm/entries/entry.ts'
 import { memberOfOwnerBit, ownerBitOf } from '../../swarm/peers/socket-owners.ts'
 import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
-import { TORRENT_SEQLOCK_OFFSET } from '../../swarm/table/layout.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/fixtures/local-replica.ts'
@@ -317,7 +317,7 @@ test('fails an announce whose commit is rejected or uncertain, and queues only `
   assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /cannot store this now/)
   w.replica.commitResultToReport = COMMIT_OUTCOME_UNKNOWN
   assert.match(String(w.announce(ann, 'ann')[0]!['failure reason']), /could not store this in time/)
-  w.replica.commitResultToReport = 1
+  w.replica.commitResultToReport = APPLIED
   w.replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)
   for (let i = 0; i < 3; i++)
     w.tracker.handleMessage(ann, JSON.stringify({ action: 'scrape', info_hash: INFO_HASH }), 1000)
@@ -623,7 +623,7 @@ test('does not serve a message whose wait for a leader ended after its deadline'
 test('a committed announce waits for a replica thread that is preempted while it modifies the swarm', (t) => {
   const w = new Fixture(t)
   const { tracker, replica } = w
-  const toggleSeqlock = (): void => void replica.store.torrentRecords[TORRENT_SEQLOCK_OFFSET]!++
+  const toggleSeqlock = (): void => void replica.store.torrentRecords[TORRENT.offsets.seqlock]!++
   const announceDuringWrite = (peerId: string): FakeClient => {
     const client = new FakeClient()
     const message = { action: 'announce', info_hash: INFO_HASH, peer_id: peerId.padEnd(20, '-'), left: 1 }

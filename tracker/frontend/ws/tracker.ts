@@ -15,6 +15,7 @@ import {
   type WebRequest,
 } from '@skep/wire/tracker/web-tracker.ts'
 import { ANNOUNCE_REQUEST, SCRAPE_REQUEST, WEBSOCKET } from '../../announce/counts.ts'
+import type { Outcome, PipelineResult } from '../../announce/outcomes.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../announce/pipeline.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
@@ -22,8 +23,8 @@ import type { SwarmCounts } from '../../shard/forward/client.ts'
 import { hasOtherOwningRun, memberOfOwnerBit } from '../../swarm/peers/socket-owners.ts'
 import { MAX_OFFER_RECIPIENTS, WebAnnouncer, writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import {
+  CHANGE,
   CHANGE_INFO_HASH_OFFSET,
-  CHANGE_PEER_DETAILS_OFFSET,
   COMPLETED_EVENT_FLAG,
   KIND_PUT_PEER,
   KIND_REMOVE_MEMBER_WEB_PEERS,
@@ -32,7 +33,7 @@ import {
   STARTED_EVENT_FLAG,
 } from '../../swarm/table/change.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
-import { APPLIED } from '../../threads/outcome.ts'
+import { APPLIED, type ChangeCommitResult } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
@@ -202,7 +203,7 @@ export class WebTracker {
   }
 
   /** Returns null if the announce is done or waits for its commit, and otherwise a failure or a step. */
-  private announce(client: Client, announce: Announce): number | null {
+  private announce(client: Client, announce: Announce): PipelineResult | null {
     const { pipeline, request, options } = this
     const { registry, shardProxy } = options
     const { event, offers } = announce
@@ -236,7 +237,7 @@ export class WebTracker {
   }
 
   /** Returns like `announce`. */
-  private scrapeOrAnswer(client: Client, request: Exclude<WebRequest, Announce>): number | null {
+  private scrapeOrAnswer(client: Client, request: Exclude<WebRequest, Announce>): PipelineResult | null {
     const { pipeline, announcer } = this
     const { shardProxy } = this.options
     const infoHashes = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
@@ -278,7 +279,7 @@ export class WebTracker {
    * had closed. It would otherwise be refreshed until it expires. `isQueuedLeave` is true
    * for a `stopped` that has already unregistered its peer, which may have joined again since.
    */
-  reject(client: Client, request: WebRequest, outcome: number, isQueuedLeave = false): void {
+  reject(client: Client, request: WebRequest, outcome: Outcome, isQueuedLeave = false): void {
     const { registry } = this.options
     const reason = this.pipeline.failureMessage(this.request, outcome)
     if (request.kind === 'scrape') {
@@ -298,13 +299,13 @@ export class WebTracker {
     }
   }
 
-  private respondToAnnounce(client: Client, announce: Announce, outcome: number, text: string): void {
+  private respondToAnnounce(client: Client, announce: Announce, outcome: Outcome, text: string): void {
     this.count(ANNOUNCE_REQUEST, outcome)
     client.send(text)
     if (announce.event !== 'stopped') this.options.shardProxy?.onPeerOutcome(client, keyOf(announce), outcome)
   }
 
-  private count(kind: number, outcome: number): void {
+  private count(kind: number, outcome: Outcome): void {
     this.pipeline.requestCounts.add(kind, WEBSOCKET, outcome)
   }
 
@@ -325,8 +326,8 @@ export class WebTracker {
       ids.subarray(0, 20),
     )
     if (state === undefined || !this.pipeline.checksCredentials) return
-    changeRecordBytes.writeBigUInt64BE(BigInt(state.downloadedBytes), CHANGE_PEER_DETAILS_OFFSET * 4 + 24)
-    changeRecordBytes.writeBigUInt64BE(BigInt(state.uploadedBytes), CHANGE_PEER_DETAILS_OFFSET * 4 + 40)
+    changeRecordBytes.writeBigUInt64BE(BigInt(state.downloadedBytes), CHANGE.offsets.downloaded * 4)
+    changeRecordBytes.writeBigUInt64BE(BigInt(state.uploadedBytes), CHANGE.offsets.uploaded * 4)
   }
 
   /**
@@ -376,7 +377,7 @@ export class WebTracker {
     client: Client,
     announce: Announce,
     offers: readonly Offer[],
-    outcome: number,
+    outcome: Outcome,
   ): void {
     const { infoHash, peerId } = announce
     this.options.counts.responses++
@@ -525,7 +526,7 @@ export class WebTracker {
     return this.commitsToRetry.length > 0
   }
 
-  private readonly onCommitResult = (sequence: number, commitResult: number): void => {
+  private readonly onCommitResult = (sequence: number, commitResult: ChangeCommitResult): void => {
     const { pendingChanges, request } = this
     const change = pendingChanges.pendingChangeAt(sequence)
     if (change === null) return
@@ -649,7 +650,7 @@ export class WebTracker {
 
   private removeAllLocalPeers(): void {
     this.changeRecord.fill(0)
-    this.changeRecord[0] = KIND_REMOVE_MEMBER_WEB_PEERS
+    this.changeRecord[CHANGE.offsets.word0] = KIND_REMOVE_MEMBER_WEB_PEERS
     this.queueChangeForCommit(null, null, null)
   }
 }

@@ -1,11 +1,7 @@
 // Counts the seeders and leechers of all torrents. The table is scanned in small slices, one per second, so
 // that the scan never blocks requests. The totals are approximate while the table changes.
 
-import {
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  TORRENT_IN_USE_OFFSET,
-  TORRENT_RECORD_WORDS,
-} from '../../swarm/table/layout.ts'
+import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of torrent records scanned per step, which takes about a millisecond. */
@@ -30,12 +26,12 @@ export function createPeerTotalsScanner(store: Store): PeerTotalsScanner {
     leechers: 0,
     unseededTorrents: 0,
     scanNextSlice() {
-      const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
+      const top = store.control.torrentHighWater
       const end = Math.min(top, at + TORRENTS_PER_SCAN_SLICE)
       for (; at < end; at++) {
-        if (store.torrentRecords[at * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] !== 1) continue
-        const seederCount = store.seederCountOf(at * TORRENT_RECORD_WORDS)
-        const leecherCount = store.leecherCountOf(at * TORRENT_RECORD_WORDS)
+        if (!store.torrentAt(at * TORRENT.wordCount).isInUse) continue
+        const seederCount = store.seederCountOf(at * TORRENT.wordCount)
+        const leecherCount = store.leecherCountOf(at * TORRENT.wordCount)
         seeders += seederCount
         leechers += leecherCount
         if (seederCount === 0 && leecherCount > 0) unseeded++

@@ -15,9 +15,8 @@ import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-pe
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../../swarm/credentials/connection-id.ts'
 import { clusterVersionEntry, connectionIdKeyEntry, growthEntry } from '../../swarm/entries/entry.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { withReadDeadline } from './deadline.ts'
@@ -290,7 +289,7 @@ export function startTicker(sources: StatsSources) {
 /** True if the current connection ID key has been in use for a day on the replicated clock. */
 export function isConnectionIdKeyExpired(store: Store): boolean {
   return (
-    store.sharedTimeMs - store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! * CONNECTION_ID_WINDOW_MS >=
+    store.sharedTimeMs - store.control.connectionIdKeyWindow * CONNECTION_ID_WINDOW_MS >=
     CONNECTION_ID_KEY_MAX_AGE_MS
   )
 }

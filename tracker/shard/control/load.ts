@@ -1,6 +1,6 @@
 // Measures the request load of one replica, and collects the reports of all replicas.
 
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
 import { ALL_SLOTS, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { ReplicaReport, ShardCaller } from './calls.ts'

@@ -6,7 +6,6 @@ import { ALL_SLOTS, CONFIG_SHARD, MAX_SHARDS, placeSlots, SLOT_COUNT } from '../
 import type { registrationFields } from '../../swarm/slots/ring/schemas.ts'
 import {
   findShard,
-  generationOf,
   isUnused,
   type PlannedMove,
   pendingMoves,
@@ -97,7 +96,7 @@ export function withRegistration(topology: Topology, shard: Registration, epoch 
     id,
     clusterId,
     serial,
-    generation: known ? generationOf(known) + 1 : 0,
+    generation: known ? known.generation + 1 : 0,
     phase,
     readReplicas: 0,
     ...changeableFieldsOf(shard),

@@ -3,12 +3,15 @@
 // address and the passkey. It never forwards a request. It runs on the replica thread, so the table and the
 // ownership of slots cannot change during a read.
 
+import { AUTH_FAILURES } from '../../announce/auth/rejections.ts'
+import type { PipelineResult } from '../../announce/outcomes.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import { AnnouncePipeline } from '../../announce/pipeline.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
+import { PEER_ID_WORDS } from '../../swarm/records/torrent.ts'
 import * as change from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { APPLIED, REFUSED } from '../../threads/outcome.ts'
+import { APPLIED, type ChangeCommitResult, REFUSED } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../threads/ring.ts'
@@ -97,7 +100,7 @@ export class Executor {
   }
 
   /** `minIndex` is the log index that the client has already seen in this shard, or 0. */
-  private executeRequest(flags: number, minIndex: number): number {
+  private executeRequest(flags: number, minIndex: number): PipelineResult {
     const { pipeline, request } = this
     const { words, at } = request
     const hashAt = at + CHANGE_INFO_HASH_OFFSET
@@ -125,7 +128,7 @@ export class Executor {
     this.flushOutput()
   }
 
-  private readonly respondAfterCommit = (sequence: number, commitResult: number): void => {
+  private readonly respondAfterCommit = (sequence: number, commitResult: ChangeCommitResult): void => {
     const { pendingChanges } = this
     const pending = pendingChanges.pendingChangeAt(sequence)
     if (pending === null) return
@@ -160,7 +163,7 @@ export class Executor {
   }
 
   /** Writes the response to the current request. For any step, the forwarder must route it again. */
-  private encode(result: number, movedStatus = records.STATUS_MOVED): void {
+  private encode(result: PipelineResult, movedStatus = records.STATUS_MOVED): void {
     const { routes, announcer, authFailure, intervalSeconds } = this.pipeline
     const { words, at, peerHandles } = this.request
     if (!outcomes.isOutcome(result))
@@ -170,13 +173,14 @@ export class Executor {
       )
     // An earlier attempt of an expired request may have taken effect.
     if (result === outcomes.EXPIRED) return void this.finishResponse(outcomes.COMMIT_UNKNOWN)
-    if (!outcomes.isSuccess(result)) return void this.finishResponse(result, authFailure)
+    if (!outcomes.isSuccess(result))
+      return void this.finishResponse(result, AUTH_FAILURES.indexOf(authFailure))
     const { ipv4PeersWritten, ipv6PeersWritten } = announcer
     let bodyWords = records.peerWordCount(ipv4PeersWritten, ipv6PeersWritten)
     if (peerHandles !== null)
       for (let i = 0; i < ipv4PeersWritten + ipv6PeersWritten; i++) {
         const to = this.output.subarray(this.outputOffset + RESPONSE_HEADER_WORDS + bodyWords)
-        if (announcer.copyPeerId(peerHandles[i]!, to)) bodyWords += 5
+        if (announcer.copyPeerId(peerHandles[i]!, to)) bodyWords += PEER_ID_WORDS
       }
     this.finishResponse(result, intervalSeconds, ipv4PeersWritten | (ipv6PeersWritten << 16), bodyWords)
   }

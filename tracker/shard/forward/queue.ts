@@ -149,7 +149,8 @@ export class ForwardQueue {
   tryQueueScrape(words: Int32Array, at: number, client: ScrapeClient, arrivedMs: number): number {
     const { scrapeRecord: record } = this
     const { address, credentialNumber } = client
-    record[0] = (address?.v6 ? IPV6_FLAG : 0) | (credentialNumber === 0 ? 0 : change.HAS_PASSKEY_FLAG)
+    record[change.CHANGE.offsets.word0] =
+      (address?.v6 ? IPV6_FLAG : 0) | (credentialNumber === 0 ? 0 : change.HAS_PASSKEY_FLAG)
     for (let i = 0; i < 2; i++) record[CHANGE_ADDRESS_OFFSET + i] = address?.words[i] ?? 0
     for (let i = 0; i < 5; i++) record[CHANGE_INFO_HASH_OFFSET + i] = words[at + i]!
     record[change.CHANGE_PASSKEY_OFFSET] = credentialNumber

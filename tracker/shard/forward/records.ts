@@ -20,7 +20,7 @@
 //   9     log index that the sender has applied, modulo 2^32
 //   10-   the peers in compact form (BEP 23, BEP 7), padded to a word, then their peer IDs if requested
 
-import { isSuccess } from '../../announce/outcomes.ts'
+import { isSuccess, type Outcome } from '../../announce/outcomes.ts'
 import type { AnnouncePipeline } from '../../announce/pipeline.ts'
 import type { AnnounceRequest } from '../../announce/request.ts'
 import { WORDS_PER_CHANGE_RECORD } from '../../threads/ring.ts'
@@ -86,8 +86,8 @@ export function readAnnounceResponse(
   pipeline: AnnouncePipeline,
   peers: Int32Array,
   at: number,
-): number {
-  const outcome = response[RESPONSE_STATUS]!
+): Outcome {
+  const outcome = response[RESPONSE_STATUS] as Outcome
   pipeline.adoptForwardedOutcome(outcome, response[RESPONSE_DETAIL]!)
   if (!isSuccess(outcome)) return outcome
   const { announcer } = pipeline

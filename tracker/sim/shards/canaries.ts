@@ -220,7 +220,7 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
   ),
   'repeated-sessions-are-added': addRepeatedSessions,
   'chains-are-not-split': keepChainsInGrowth,
-  'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: undefined })),
+  'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: true })),
   'one-import-at-a-time': rewriteGossip((gossip) =>
     gossip.incoming === null ? gossip : { ...gossip, importBlocker: 'it is importing other slots' },
   ),

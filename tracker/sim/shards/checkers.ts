@@ -11,7 +11,6 @@ import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { tableChecksum } from '../../swarm/snapshot/fixtures/snapshot.ts'
 import { DENY_LIST, infoHashesOf, listedRecords } from '../../swarm/table/access.ts'
 import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
-import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../../swarm/table/layout.ts'
 import type { SimDeployment, SimReplica, SimShard } from './deployment.ts'
 import { changeRecordOf, USERS, type Workload } from './workload.ts'
 
@@ -137,7 +136,7 @@ function configurationOf({ store, applier }: SimReplica) {
     passkeys: listCredentials(store, 'passkey').map(({ name, number }) => `${name} ${number}`),
     denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
     hybrids: applier.tableWriter.store.hybridPairs.state.count,
-    connectionIdKey: store.controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET],
+    connectionIdKey: store.control.connectionIdKey[0],
   }
 }
 

@@ -26,7 +26,8 @@ import {
   SHARD_ENTRY_KIND,
 } from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
-import { recoveryEntry, toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
+import { recoveryEntry } from '../../swarm/slots/commands.ts'
 import { assertForeignEntry } from '../../swarm/slots/foreign-entry.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { clearTable, SnapshotRestorer, takeSnapshot } from '../../swarm/snapshot/snapshot.ts'

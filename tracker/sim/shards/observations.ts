@@ -1,6 +1,6 @@
 // What the users of a tracker can see, in a form that is equal for equal trackers.
 
-import { AWAIT_COMMIT, isSuccess, UNAUTHORIZED } from '../../announce/outcomes.ts'
+import { AWAIT_COMMIT, isSuccess, type PipelineResult, UNAUTHORIZED } from '../../announce/outcomes.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
 import { listCredentials } from '../../swarm/credentials/credentials.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
@@ -24,7 +24,7 @@ export function announceAt(replica: SimReplica, words: Int32Array): string | nul
   request.arrivedMs = shard.deployment.clock.now()
   replica.catchUp()
   const pipeline = replica.beginRequest()
-  let outcome = pipeline.announce(request)
+  let outcome: PipelineResult = pipeline.announce(request)
   peerRefreshRing.publishToConsumer()
   if (peerRefreshRing.drain(refreshes, 0, 1) > 0)
     shard.commitBatch((writer) => writer.addRefreshes(0, refreshes, 1))

@@ -3,7 +3,7 @@
 // removed by force, or recovered from a stale replica. Then the faults end, the deployment must settle, and
 // the checkers run.
 
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
 import { AdministeredRun, type RunResult } from './administered-run.ts'
 import { checkNoShardIsExpelled, checkSettledState, currentLearners } from './checkers.ts'
 import { ConfigChanges } from './config-changes.ts'

@@ -1,12 +1,12 @@
 // The simulated users of a sharded deployment: clients that announce with passkeys, a site that reads the
 // transfer feed, and changes of the configuration. The workload records what was acknowledged.
 
-import { AWAIT_COMMIT, isSuccess } from '../../announce/outcomes.ts'
+import { AWAIT_COMMIT, isSuccess, type PipelineResult } from '../../announce/outcomes.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { accessListChangeEntry, hybridPairsEntry, settingsEntry } from '../../swarm/entries/entry.ts'
-import { toWords } from '../../swarm/slots/commands.ts'
+import { toWords } from '../../swarm/records/record.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
 import * as change from '../../swarm/table/change.ts'
@@ -157,7 +157,7 @@ export class Workload {
     const words = changeRecordOf(client, infoHash, event, passkey.number)
     const request = new AnnounceRequest(words, new Uint16Array(0), 0)
     request.arrivedMs = deployment.clock.now()
-    let result = owner.beginRequest().announce(request)
+    let result: PipelineResult = owner.beginRequest().announce(request)
     if (result === AWAIT_COMMIT) {
       await deployment.sleep(deployment.random.between(1, 30))
       const { shard } = owner

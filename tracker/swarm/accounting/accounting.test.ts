@@ -35,6 +35,8 @@ const LIMITS: TableLimits = {
   pagesTags: 64,
   directoryWords: 4096,
   access: 16,
+  publications: 1024,
+  feedLines: 512,
   details: true,
 }
 const NOOP_APPLIER_CALLBACKS = { onChangesApplied() {}, onBatch() {} }

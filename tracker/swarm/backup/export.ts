@@ -9,8 +9,7 @@ import { isHidden, isStaged } from '../credentials/credentials.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL } from '../records/credential.ts'
-import { memoryOf, wordsOf } from '../records/record.ts'
-import { toWords } from '../slots/commands.ts'
+import { memoryOf, toWords, wordsOf } from '../records/record.ts'
 import { readHandOverChunk } from '../slots/hand-over.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { exportAccounting, fillOf } from '../slots/slot-data.ts'
@@ -24,7 +23,7 @@ import {
   type BackupHeader,
   RECORD_WORDS,
   type RecordKind,
-  STATE_OFFSETS,
+  STATE_FIELDS,
 } from './records.ts'
 
 const RECORDS_PER_CHUNK = 1024
@@ -98,7 +97,10 @@ function configurationOf(store: Store, hasCredentials: boolean) {
     denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
     networks: toWords(Buffer.concat(deniedNetworks(store))),
     hybrids: exportHybridPairs(store),
-    state: Int32Array.from(STATE_OFFSETS, (at) => store.controlWords[at]!),
+    state: Int32Array.of(
+      ...STATE_FIELDS.map((name) => Number(store.control[name])),
+      ...store.control.counters,
+    ),
   } satisfies Partial<Record<RecordKind, Int32Array>>
 }
 

@@ -8,7 +8,8 @@ import { EntryApplier } from '../machine/apply.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL } from '../records/credential.ts'
-import { toBytes } from '../slots/commands.ts'
+import { toBytes } from '../records/record.ts'
+import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import { addTotals } from '../slots/hand-over.ts'
 import { fillOf, importChunk, MAX_FILL_AFTER_MIGRATION, type SlotChunk } from '../slots/slot-data.ts'
 import { SwarmBuilder } from '../snapshot/replace.ts'
@@ -18,7 +19,7 @@ import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import * as layout from '../table/layout.ts'
 import { changeDeniedNetworks } from '../table/networks.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
-import { type BackupChunk, type BackupHeader, STATE_OFFSETS } from './records.ts'
+import { type BackupChunk, type BackupHeader, STATE_FIELDS } from './records.ts'
 
 export type NewCluster = { readonly table: TableWriter; readonly bootstrapRecord: BootstrapRecord }
 
@@ -62,7 +63,7 @@ export async function importBackup(
   const withPeers = !omitted.includes('peers')
   const isOmitted = ({ kind }: BackupChunk): boolean =>
     (kind === 'accounts' && !withPeers) || (kind === 'sessions' && omitted.includes('sessions'))
-  let state: Int32Array | undefined
+  let state: Int32Array = new Int32Array()
   for await (const chunk of chunks)
     if (chunk.kind === 'state') state = chunk.words
     else if (chunk.kind === 'swarms') builder.addChunk(chunk.words, () => true, withPeers)
@@ -78,7 +79,8 @@ export async function importBackup(
     return null
   // Front ends load the signing keys only when the revision of the credentials changes.
   changeCredentials(store, () => {
-    for (const [i, at] of STATE_OFFSETS.entries()) store.controlWords[at] = state?.[i] ?? 0
+    for (const [i, name] of STATE_FIELDS.entries()) Reflect.set(store.control, name, state[i] ?? 0)
+    store.control.counters = state.subarray(STATE_FIELDS.length)
   })
   return lostPeers
 }
@@ -100,7 +102,7 @@ function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolea
       return true
     case 'allowed':
     case 'denied': {
-      const fits = accessEntryCount(store) + words.length / 5 <= store.limits.access
+      const fits = accessEntryCount(store) + words.length / INFO_HASH_WORDS <= store.limits.access
       changeAccessList(store, kind === 'allowed' ? ALLOW_LIST : DENY_LIST, 'insert', 0, words)
       return fits
     }

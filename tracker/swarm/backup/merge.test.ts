@@ -35,7 +35,7 @@ test('the capacity of a merged backup grows to hold all shards', async () => {
 
 test('a torrent in two backups keeps the peers of both and the higher download count', async () => {
   const merged = await restoredTable(await mergedBackupOf(backupWith(0, 1, [1], 7), backupWith(0, 1, [2], 3)))
-  const downloads = merged.torrentRecords[layout.TORRENT_DOWNLOAD_COUNT_OFFSET]
+  const downloads = merged.downloadCountOf(0)
   assert.deepEqual(
     [merged.torrentCount, merged.peerCount, downloads, merged.limits.torrents],
     [1, 2, 7, 1024],

@@ -2,9 +2,9 @@
 // first, and the swarms, accounts, sessions and passkey totals of all. Each backup is sorted by info_hash, so
 // only one chunk of each is in memory, and a torrent that several have is found.
 
+import { EXPORTED_TORRENT, type ExportedTorrent } from '../records/restore-chunk.ts'
 import { importChunk } from '../slots/slot-data.ts'
 import * as chunks from '../snapshot/restore-chunks.ts'
-import { TORRENT_DOWNLOAD_COUNT_OFFSET } from '../table/layout.ts'
 import { emptyClusterFor } from './import.ts'
 import { type BackupChunk, type BackupHeader, RECORD_KINDS } from './records.ts'
 
@@ -63,27 +63,33 @@ export async function* mergeChunks(
     if (first === undefined) break
     const repeats = others.filter((other) => compareSources(first, other) === 0)
     let completions = 0
-    const infoHash = first.words.subarray(1, 6)
+    const { infoHash } = nextRecordOf(first)
     for (const source of [first, ...repeats])
       do {
-        const record = source.words.subarray(0, chunks.torrentRecordWordCount(source.words, 0))
-        completions = Math.max(completions, record[6]!)
+        const record = chunks.wholeRecordOf(nextRecordOf(source))
+        completions = Math.max(completions, nextRecordOf(source).downloadCount)
         if (repeats.length === 0)
           for (const words of writer.copyRecord(record)) yield { kind: 'swarms', words }
         else if (!importChunk(table, 'swarms', record))
           throw new RangeError('a torrent that several of the backups have is too large to merge')
         source.words = source.words.subarray(record.length)
         if (source.words.length === 0) yield* refill(source)
-      } while ((source.words[0]! & chunks.CONTINUES_TORRENT_FLAG) !== 0)
+      } while (source.words.length > 0 && nextRecordOf(source).isContinuation)
     if (repeats.length === 0) continue
     const k = table.store.findTorrentOffset(infoHash, 0)
-    table.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET] = completions
+    table.store.editTorrent(k).downloadCount = completions
     for (const words of writer.writeTorrent(k)) yield { kind: 'swarms', words }
     table.dropTorrent(k)
   }
   for (const words of writer.flushChunk()) yield { kind: 'swarms', words }
 }
 
-function compareSources(a: Pick<BackupChunk, 'words'>, b: Pick<BackupChunk, 'words'>): number {
-  return chunks.compareHashes(a.words, 1, b.words, 1)
+type Source = Pick<BackupChunk, 'words'>
+
+function nextRecordOf({ words }: Source): ExportedTorrent {
+  return EXPORTED_TORRENT.over(words)
+}
+
+function compareSources(a: Source, b: Source): number {
+  return chunks.compareHashes(nextRecordOf(a).infoHash, 0, nextRecordOf(b).infoHash, 0)
 }

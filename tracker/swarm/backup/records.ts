@@ -4,14 +4,12 @@
 
 import { count } from '@skep/wire/json.ts'
 import * as v from 'valibot'
+import { DENIED_NETWORK } from '../records/access.ts'
 import { EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION } from '../records/accounting.ts'
-import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
-import { COUNTER_NAMES } from '../records/counters.ts'
+import { SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL, EXPORTED_TOTALS } from '../records/credential.ts'
+import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import type { RestoreChunkValidator } from '../snapshot/restore-chunks.ts'
-import { ACTIVE_LISTS_MASK_OFFSET, ALLOW_LIST, DENY_LIST, REVISIONS_BASE_OFFSET } from '../table/access.ts'
-import * as layout from '../table/layout.ts'
-import { NETWORKS_ACTIVE_OFFSET, NETWORKS_REVISION_OFFSET } from '../table/networks.ts'
 import { type Settings, validateSettings } from '../table/settings.ts'
 
 /**
@@ -29,9 +27,9 @@ export const RECORD_WORDS = {
   // The remaining kinds are the configuration. It comes first in a backup.
   credentials: CREDENTIAL.wordCount,
   'signing keys': SIGNING_KEYS.wordCount,
-  allowed: 5,
-  denied: 5,
-  networks: layout.DENIED_NETWORK_WORDS,
+  allowed: INFO_HASH_WORDS,
+  denied: INFO_HASH_WORDS,
+  networks: DENIED_NETWORK.wordCount,
   hybrids: EXPORTED_HYBRID_PAIR.wordCount,
   state: 1,
 }
@@ -40,17 +38,18 @@ export type RecordKind = keyof typeof RECORD_WORDS
 export const RECORD_KINDS = Object.keys(RECORD_WORDS) as readonly RecordKind[]
 export type BackupChunk = { readonly kind: RecordKind; readonly words: Int32Array }
 
-/** The control words in the `state` chunk. None is a secret. Add new ones at the end. */
-export const STATE_OFFSETS = [
-  ACTIVE_LISTS_MASK_OFFSET,
-  REVISIONS_BASE_OFFSET + ALLOW_LIST,
-  REVISIONS_BASE_OFFSET + DENY_LIST,
-  NETWORKS_ACTIVE_OFFSET,
-  NETWORKS_REVISION_OFFSET,
-  CONTROL.offsets.signingKeyGeneration,
-  CONTROL.offsets.committedImports,
-  ...COUNTER_NAMES.map((_, i) => CONTROL.offsets.counters + i),
-]
+/**
+ * The `state` chunk has one word for each of these control fields, and then the counters. None is a secret.
+ */
+export const STATE_FIELDS = [
+  'activeAccessLists',
+  'allowListRevision',
+  'denyListRevision',
+  'areNetworksDenied',
+  'networksRevision',
+  'signingKeyGeneration',
+  'committedImports',
+] as const
 
 const positive = v.pipe(count, v.minValue(1))
 

@@ -6,7 +6,6 @@
 // An ID is two words in packet order. The first is the HalfSipHash-1-3 (Aumasson and Bernstein) of address
 // and window. The second holds 24 more bits of the same hash state and the low 8 bits of the window.
 
-import { CTRL_CONNECTION_ID_KEYS_OFFSET } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
 /** Length of the time window that a connection ID is bound to, in milliseconds of cluster time. */
@@ -20,16 +19,13 @@ const GRACE_WINDOWS = 1
  */
 const ID_WITHOUT_LEASE_LIFETIME_MS = CONNECTION_ID_WINDOW_MS
 
-/**
- * Size of the connection ID key state at CTRL_CONNECTION_ID_KEYS_OFFSET: the current key (2 words), the
- * previous key (2), and the first time window of the current key.
- */
-export const CONNECTION_ID_KEY_STATE_WORDS = 5
-
 export class ConnectionIds {
   idLowWord = 0
   idHighWord = 0
   private readonly store: Store
+  /** These two share the memory of the control block. */
+  private readonly currentKey: Int32Array
+  private readonly previousKey: Int32Array
   private currentTimeWindow = 0
   private currentKeyWord0 = 0
   private currentKeyWord1 = 0
@@ -46,6 +42,8 @@ export class ConnectionIds {
 
   constructor(store: Store) {
     this.store = store
+    this.currentKey = store.control.connectionIdKey
+    this.previousKey = store.control.previousConnectionIdKey
     this.reloadKeysAndTime()
   }
 
@@ -54,14 +52,14 @@ export class ConnectionIds {
    * `nowMs` comes from any monotonic clock.
    */
   reloadKeysAndTime(nowMs = 0): void {
-    const c = this.store.controlWords
+    const { currentKey, previousKey } = this
     this.nowMs = nowMs
     this.currentTimeWindow = Math.floor(this.store.sharedTimeMs / CONNECTION_ID_WINDOW_MS)
-    this.currentKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET]!
-    this.currentKeyWord1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 1]!
-    this.previousKeyWord0 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 2]!
-    this.previousKeyWord1 = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 3]!
-    this.firstWindowOfCurrentKey = c[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]!
+    this.currentKeyWord0 = currentKey[0]!
+    this.currentKeyWord1 = currentKey[1]!
+    this.previousKeyWord0 = previousKey[0]!
+    this.previousKeyWord1 = previousKey[1]!
+    this.firstWindowOfCurrentKey = this.store.control.connectionIdKeyWindow
   }
 
   /** True once there is a key, which means that this member has applied the bootstrap entry. */

@@ -1,25 +1,28 @@
 // Encodes Raft log entries, which tracker/swarm/machine/apply.ts reads. An entry consists of 32-bit
-// little-endian words. Callers validate a change before they encode it.
-//
-// Every entry starts with word 0 (kind | version << 8) and words 1-2 (the cluster time in milliseconds, low
-// word first, or 0 for none). The rest depends on the kind:
-//
-//   batch            word 3: number of member batches, which follow; then the Unix time, if word 0 says so
-//     member batch   member ID (low, high), incarnation, batch number, total words, number of parts
-//     part           producer | type << 16, first sequence, count, payload words, then the payload
-//     type 0         change records (tracker/swarm/table/change.ts)
-//     type 1         packed refreshes (refreshes.ts)
-//     type 2         publications (tracker/swarm/table/publications.ts)
-//   restore chunk    word 3: chunk number from 0; words 4-5: restore ID; then the chunk
-//   replace swarms   word 3: number of chunks; words 4-5: restore ID; word 6: 1 if the table must be empty
-//   access list      word 3: list | operation << 8; word 4: revision; then five words per info_hash
-//   denied networks  word 3: operation; word 4: revision; then five words per network
-//   hybrid pairs     word 3: 1 to remove, 0 to register; then a v1 and a v2 info_hash per pair
-//   shard            JSON like the other kinds, then a payload (tracker/swarm/slots/commands.ts)
-//   other kinds      word 3: length in bytes, then JSON (these are rare, and JSON is easy to extend)
+// little-endian words: a header (records/entry.ts) and a payload. Callers validate a change before they
+// encode it.
 //
 // Credential entries are built in tracker/swarm/credentials/credential-entry.ts.
 
+import {
+  BATCH_ENTRY,
+  BATCH_PART,
+  ENTRY,
+  HYBRID_PAIRS_ENTRY,
+  JSON_ENTRY,
+  LIST_ENTRY,
+  MEMBER_BATCH,
+  REPLACE_SWARMS_ENTRY,
+  RESTORE_CHUNK_ENTRY,
+} from '../records/entry.ts'
+import {
+  type EditableViewOf,
+  type Fields,
+  type RecordType,
+  toBytes,
+  type Values,
+  wordsAfter,
+} from '../records/record.ts'
 import type { AccessList, AccessOperation } from '../table/access.ts'
 import type { BootstrapRecord } from '../table/bootstrap-record.ts'
 import { copyRecordToLogFormat, loggedRecordWordCount } from '../table/change.ts'
@@ -41,25 +44,11 @@ export const HYBRID_PAIRS_ENTRY_KIND = 14
 export const SHARD_ENTRY_KIND = 15
 export const GROWTH_ENTRY_KIND = 16
 const ENTRY_FORMAT_VERSION = 1
-/** Flag in word 0 of a batch entry: its last word is the leader's Unix time in seconds. */
-export const HAS_UNIX_TIME_FLAG = 1 << 16
 
-export const LOG_ENTRY_HEADER_WORDS = 4
-export const MEMBER_BATCH_HEADER_WORDS = 6
-export const BATCH_PART_HEADER_WORDS = 4
+/** A part of a batch has change records (table/change.ts), packed refreshes or publication records. */
 export const PART_TYPE_PEER_CHANGES = 0
 export const PART_TYPE_PEER_REFRESHES = 1
 export const PART_TYPE_PUBLICATIONS = 2
-
-export const ACCESS_OPERATIONS: readonly AccessOperation[] = [
-  'replace',
-  'add',
-  'remove',
-  'off',
-  'insert',
-  'delete',
-  'deactivate',
-]
 
 /**
  * Encodes one cluster member's batch of peer changes, timestamp refreshes and published metadata for the Raft
@@ -69,25 +58,32 @@ export class BatchWriter {
   private readonly batchWords: Int32Array<ArrayBuffer>
   private readonly batchBytes: Uint8Array
   private refreshSortKeys = new Uint32Array(1024)
-  private nextWordOffset = MEMBER_BATCH_HEADER_WORDS
+  private readonly header: EditableViewOf<typeof MEMBER_BATCH>
 
   constructor(maxBytes: number) {
     this.batchWords = new Int32Array(maxBytes >>> 2)
     this.batchBytes = new Uint8Array(this.batchWords.buffer)
+    this.header = MEMBER_BATCH.over(this.batchWords)
+    this.beginBatch(0, 0, 0)
   }
 
   beginBatch(member: number, incarnation: number, number: number): void {
-    const w = this.batchWords
-    w[0] = member
-    w[1] = Math.floor(member / 2 ** 32)
-    w[2] = incarnation
-    w[3] = number
-    w[5] = 0
-    this.nextWordOffset = MEMBER_BATCH_HEADER_WORDS
+    Object.assign(this.header, {
+      member,
+      incarnation,
+      number,
+      totalWords: MEMBER_BATCH.wordCount,
+      partCount: 0,
+    })
   }
 
   get isEmpty(): boolean {
-    return this.nextWordOffset === MEMBER_BATCH_HEADER_WORDS
+    return this.header.partCount === 0
+  }
+
+  /** The word offset of the next part's payload. */
+  private get nextPayloadOffset(): number {
+    return this.header.totalWords + BATCH_PART.wordCount
   }
 
   /**
@@ -100,60 +96,54 @@ export class BatchWriter {
     first: number,
     count: number,
   ): number {
-    const part = this.nextWordOffset
-    let at = part + BATCH_PART_HEADER_WORDS
+    let at = this.nextPayloadOffset
     let n = 0
     for (; n < count; n++) {
       const from = ring.at((first + n) | 0)
       if (at + loggedRecordWordCount(ring.words[from]!) > this.batchWords.length) break
       at += copyRecordToLogFormat(ring.words, from, this.batchWords, at)
     }
-    if (n > 0) this.writePartHeader(part, producer, PART_TYPE_PEER_CHANGES, first, n, at)
+    if (n > 0) this.endPart(producer, PART_TYPE_PEER_CHANGES, first, n, at)
     return n
   }
 
   /** Adds `count` peer refreshes, one word each, to the batch. Returns how many fitted. */
   addRefreshes(producer: number, words: Int32Array, count: number): number {
-    const part = this.nextWordOffset
-    const from = (part + BATCH_PART_HEADER_WORDS) * 4
+    const from = this.nextPayloadOffset * 4
     const n = Math.min(count, Math.floor((this.batchBytes.length - from) / MAX_BYTES_PER_PACKED_REFRESH))
     if (n <= 0) return 0
     if (n > this.refreshSortKeys.length) this.refreshSortKeys = new Uint32Array(2 * n)
     const to = packRefreshes(words, n, this.refreshSortKeys, this.batchBytes, from)
     const end = (to + 3) >>> 2
     this.batchBytes.fill(PADDING_BYTE, to, end * 4)
-    this.writePartHeader(part, producer, PART_TYPE_PEER_REFRESHES, 0, n, end)
+    this.endPart(producer, PART_TYPE_PEER_REFRESHES, 0, n, end)
     return n
   }
 
   /** Adds publication records, numbered from `first`. Returns how many fitted. */
   addPublications(producer: number, records: readonly Int32Array[], first: number): number {
-    const part = this.nextWordOffset
-    let at = part + BATCH_PART_HEADER_WORDS
+    let at = this.nextPayloadOffset
     let n = 0
     for (; n < records.length && at + records[n]!.length <= this.batchWords.length; n++) {
       this.batchWords.set(records[n]!, at)
       at += records[n]!.length
     }
-    if (n > 0) this.writePartHeader(part, producer, PART_TYPE_PUBLICATIONS, first, n, at)
+    if (n > 0) this.endPart(producer, PART_TYPE_PUBLICATIONS, first, n, at)
     return n
   }
 
-  private writePartHeader(
-    part: number,
-    producer: number,
-    what: number,
-    first: number,
-    count: number,
-    end: number,
-  ): void {
-    const w = this.batchWords
-    w[part] = producer | (what << 16)
-    w[part + 1] = first
-    w[part + 2] = count
-    w[part + 3] = end - part - BATCH_PART_HEADER_WORDS
-    w[5]!++
-    this.nextWordOffset = end
+  private endPart(producer: number, type: number, first: number, count: number, end: number): void {
+    const { header } = this
+    const payloadWords = end - this.nextPayloadOffset
+    Object.assign(BATCH_PART.over(this.batchWords, header.totalWords), {
+      producer,
+      type,
+      first,
+      count,
+      payloadWords,
+    })
+    header.partCount++
+    header.totalWords = end
   }
 
   /**
@@ -161,17 +151,26 @@ export class BatchWriter {
    * `beginBatch`.
    */
   bytes(): Uint8Array {
-    this.batchWords[4] = this.nextWordOffset
-    return new Uint8Array(this.batchWords.buffer, 0, this.nextWordOffset * 4)
+    return new Uint8Array(this.batchWords.buffer, 0, this.header.totalWords * 4)
   }
 }
 
-function allocateEntry(kind: number, timeMs: number, words: number): { bytes: Uint8Array; view: Int32Array } {
-  const view = new Int32Array(words)
-  view[0] = kind | (ENTRY_FORMAT_VERSION << 8)
-  view[1] = timeMs
-  view[2] = Math.floor(timeMs / 2 ** 32)
-  return { bytes: new Uint8Array(view.buffer), view }
+/** Returns an entry with these fields in its header. The payloads follow, and are padded to a word. */
+function encodeEntry<F extends Fields>(
+  kind: number,
+  header: RecordType<F>,
+  fields: Partial<Values<F>>,
+  ...payloads: Uint8Array[]
+): Uint8Array {
+  let at = 4 * header.wordCount
+  const words = new Int32Array(Math.ceil(payloads.reduce((end, { length }) => end + length, at) / 4))
+  Object.assign(header.over(words), { kind, formatVersion: ENTRY_FORMAT_VERSION }, fields)
+  const bytes = toBytes(words)
+  for (const payload of payloads) {
+    bytes.set(payload, at)
+    at += payload.length
+  }
+  return bytes
 }
 
 /**
@@ -179,28 +178,19 @@ function allocateEntry(kind: number, timeMs: number, words: number): { bytes: Ui
  * cluster time. `unixSeconds` is the time for lines of the feed, or 0 for none.
  */
 export function batchEntry(timeMs: number, sections: readonly Uint8Array[], unixSeconds = 0): Uint8Array {
-  let words = LOG_ENTRY_HEADER_WORDS + (unixSeconds === 0 ? 0 : 1)
-  for (const s of sections) words += s.length >>> 2
-  const { bytes, view } = allocateEntry(BATCH_ENTRY_KIND, timeMs, words)
-  view[3] = sections.length
-  if (unixSeconds !== 0) {
-    view[0]! |= HAS_UNIX_TIME_FLAG
-    view[words - 1] = unixSeconds
-  }
-  let at = LOG_ENTRY_HEADER_WORDS * 4
-  for (const s of sections) {
-    bytes.set(s, at)
-    at += s.length
-  }
-  return bytes
+  const hasUnixTime = unixSeconds !== 0
+  const payloads = hasUnixTime ? [...sections, toBytes(Int32Array.of(unixSeconds))] : sections
+  return encodeEntry(
+    BATCH_ENTRY_KIND,
+    BATCH_ENTRY,
+    { timeMs, hasUnixTime, batchCount: sections.length },
+    ...payloads,
+  )
 }
 
 export function jsonEntry(kind: number, value: unknown): Uint8Array {
   const text = new TextEncoder().encode(JSON.stringify(value))
-  const { bytes, view } = allocateEntry(kind, 0, LOG_ENTRY_HEADER_WORDS + Math.ceil(text.length / 4))
-  view[3] = text.length
-  bytes.set(text, LOG_ENTRY_HEADER_WORDS * 4)
-  return bytes
+  return encodeEntry(kind, JSON_ENTRY, { jsonBytes: text.length }, text)
 }
 
 export function bootstrapEntry(bootstrap: BootstrapRecord): Uint8Array {
@@ -261,15 +251,7 @@ export function accessListChangeEntry(
 ): Uint8Array {
   if (hashes.length % 20 !== 0)
     throw new RangeError(`the info_hash list has ${hashes.length} bytes, which is not a multiple of 20`)
-  const { bytes, view } = allocateEntry(
-    ACCESS_LIST_ENTRY_KIND,
-    0,
-    LOG_ENTRY_HEADER_WORDS + 1 + hashes.length / 4,
-  )
-  view[3] = list | (ACCESS_OPERATIONS.indexOf(operation) << 8)
-  view[4] = revision
-  bytes.set(hashes, (LOG_ENTRY_HEADER_WORDS + 1) * 4)
-  return bytes
+  return encodeEntry(ACCESS_LIST_ENTRY_KIND, LIST_ENTRY, { list, operation, revision }, hashes)
 }
 
 /**
@@ -282,15 +264,7 @@ export function deniedNetworksChangeEntry(
 ): Uint8Array {
   if (networks.length % 20 !== 0)
     throw new RangeError(`the network list has ${networks.length} bytes, which is not a multiple of 20`)
-  const { bytes, view } = allocateEntry(
-    DENIED_NETWORKS_ENTRY_KIND,
-    0,
-    LOG_ENTRY_HEADER_WORDS + 1 + networks.length / 4,
-  )
-  view[3] = ACCESS_OPERATIONS.indexOf(operation)
-  view[4] = revision
-  bytes.set(networks, (LOG_ENTRY_HEADER_WORDS + 1) * 4)
-  return bytes
+  return encodeEntry(DENIED_NETWORKS_ENTRY_KIND, LIST_ENTRY, { operation, revision }, networks)
 }
 
 /**
@@ -302,10 +276,7 @@ export function hybridPairsEntry(isRemoval: boolean, pairs: Uint8Array): Uint8Ar
     throw new RangeError(
       `the list of hybrid torrents has ${pairs.length} bytes, which is not a multiple of 40`,
     )
-  const { bytes, view } = allocateEntry(HYBRID_PAIRS_ENTRY_KIND, 0, LOG_ENTRY_HEADER_WORDS + pairs.length / 4)
-  view[3] = isRemoval ? 1 : 0
-  bytes.set(pairs, LOG_ENTRY_HEADER_WORDS * 4)
-  return bytes
+  return encodeEntry(HYBRID_PAIRS_ENTRY_KIND, HYBRID_PAIRS_ENTRY, { isRemoval }, pairs)
 }
 
 /**
@@ -317,29 +288,23 @@ export function restoreChunkEntry(
   number: number,
   chunk: Int32Array,
 ): Uint8Array {
-  const { bytes, view } = allocateEntry(
-    RESTORE_CHUNK_ENTRY_KIND,
-    0,
-    LOG_ENTRY_HEADER_WORDS + 2 + chunk.length,
-  )
-  view.set([number, ...restore], 3)
-  view.set(chunk, LOG_ENTRY_HEADER_WORDS + 2)
-  return bytes
+  const restoreId = Int32Array.from(restore)
+  return encodeEntry(RESTORE_CHUNK_ENTRY_KIND, RESTORE_CHUNK_ENTRY, { number, restoreId }, toBytes(chunk))
 }
 
 /** Returns the log entry that replaces all swarms with the backup whose chunks were committed before it. */
 export function replaceSwarmsEntry(
   restore: readonly [number, number],
-  chunks: number,
+  chunkCount: number,
   onlyEmpty: boolean,
 ): Uint8Array {
-  const { bytes, view } = allocateEntry(REPLACE_SWARMS_ENTRY_KIND, 0, LOG_ENTRY_HEADER_WORDS + 3)
-  view.set([chunks, ...restore, onlyEmpty ? 1 : 0], 3)
-  return bytes
+  const restoreId = Int32Array.from(restore)
+  return encodeEntry(REPLACE_SWARMS_ENTRY_KIND, REPLACE_SWARMS_ENTRY, { chunkCount, restoreId, onlyEmpty })
 }
 
+/** Returns 0 for the empty entry of a new leader. */
 export function entryKind(data: Uint8Array): number {
-  return data.length >= 16 ? data[0]! : 0
+  return data.length >= 4 * JSON_ENTRY.wordCount ? data[4 * ENTRY.offsets.kind]! : 0
 }
 
 const CONFIG_ENTRY_KINDS = new Set([
@@ -358,6 +323,13 @@ export function isConfigEntry(data: Uint8Array): boolean {
 
 /** Parses the JSON payload of an entry. */
 export function decodeJsonEntry(words: Int32Array): unknown {
-  const text = new Uint8Array(words.buffer, words.byteOffset + LOG_ENTRY_HEADER_WORDS * 4, words[3]!).slice()
-  return JSON.parse(new TextDecoder().decode(text))
+  return JSON.parse(new TextDecoder().decode(jsonBytesOf(words).slice()))
+}
+
+/**
+ * Returns a view of the JSON text of an entry. It is shorter than the header says if the entry is cut off.
+ */
+export function jsonBytesOf(words: Int32Array): Uint8Array {
+  const header = JSON_ENTRY.over(words)
+  return toBytes(wordsAfter(header)).subarray(0, header.jsonBytes)
 }

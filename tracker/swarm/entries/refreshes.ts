@@ -2,6 +2,7 @@
 // section 7.6). That takes two or three bytes per refresh instead of four, and lets the state machine walk
 // the table in one direction. tracker/swarm/peers/table.ts applies them.
 
+import { IPV4_ENDPOINT_UINT16S } from '../records/torrent.ts'
 import type { PeerSetPool } from '../table/family.ts'
 
 export const REFRESH_IPV6_FLAG = 1 << 25
@@ -17,7 +18,9 @@ export function encodePeerRefresh(family: PeerSetPool, unit: number): number {
   const n = family.uint16sPerKey
   const check = Math.imul(u[q]! ^ (u[q + n - 2]! << 3) ^ (u[q + n - 1]! << 1), 0x9e3779b1) >>> 26
   const high = (check & ~highBitsMaskOf(family)) | (unit >>> 25)
-  return (unit & (REFRESH_IPV6_FLAG - 1)) | (n === 3 ? 0 : REFRESH_IPV6_FLAG) | (high << 26)
+  return (
+    (unit & (REFRESH_IPV6_FLAG - 1)) | (n === IPV4_ENDPOINT_UINT16S ? 0 : REFRESH_IPV6_FLAG) | (high << 26)
+  )
 }
 
 export function peerSlotOfRefresh(family: PeerSetPool, word: number): number {

@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { BatchWriter, batchEntry, bootstrapEntry } from '../entries/entry.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { CTRL_LAST_BATCH_PER_MEMBER_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
+import { tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
 import { EntryApplier } from './apply.ts'
@@ -38,7 +38,7 @@ test("applies a member's batches only in sequence, also when the 32-bit batch nu
   }
   apply(1)
   for (const last of [2 ** 31 - 2, -2]) {
-    store.controlWords[CTRL_LAST_BATCH_PER_MEMBER_OFFSET + 3] = last
+    store.control.lastBatches[0]!.number = last
     for (const step of [1, 1, 0, 2, 3, 2]) apply((last + step) | 0)
   }
   const round = [2 ** 31 - 1, -(2 ** 31), -(2 ** 31) + 1, -1, 0, 1]

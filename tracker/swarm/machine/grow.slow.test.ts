@@ -130,6 +130,7 @@ test('derives the limits that the cluster version defines', () => {
     directoryWords: 10_737_418,
     access: 1_048_576,
     publications: 1_677_721,
+    feedLines: 1_048_576,
     details: true,
   })
 })

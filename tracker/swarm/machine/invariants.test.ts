@@ -27,7 +27,7 @@ for (const [rule, violate] of Object.entries<(applier: EntryApplier) => void>({
   },
   'a new torrent gets a free record'({ tableWriter }) {
     tableWriter.createTorrent(INFO_HASH, 0)
-    tableWriter.store.controlWords[layout.CTRL_TORRENT_FREE_LIST_OFFSET] = 1
+    tableWriter.store.control.firstFreeTorrent = 1
     tableWriter.createTorrent(INFO_HASH.toReversed(), 0)
   },
   'a torrent is dropped once'({ tableWriter }) {

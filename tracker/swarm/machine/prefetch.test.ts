@@ -13,11 +13,8 @@ import {
   KIND_PUT_PEER,
   SEEDER_FLAG,
 } from '../table/change.ts'
-import {
-  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
-  IPV4_SEEDER_SET_OFFSET,
-  tableLimitsForMemory,
-} from '../table/layout.ts'
+import { tableLimitsForMemory } from '../table/layout.ts'
+import { setOf } from '../table/peer-set.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /**
@@ -61,7 +58,7 @@ test('prefetching finds the same torrent records as individual lookups', () => {
 test('prefetching finds torrents while the index is being resized', () => {
   const { store, apply } = tableWithSwarmSizes([])
   let count = 0
-  while (store.controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET] === 0)
+  while (store.control.oldIndexLog2Size === 0)
     apply.tableWriter.createTorrent(buildChangeRecord(++count, 0), CHANGE_INFO_HASH_OFFSET)
   const prefetcher = new Prefetcher(store)
   const requests = Array.from({ length: MAX_PREFETCH_BATCH }, (_, n) => buildChangeRecord(count + 1 - n, 0))
@@ -112,7 +109,7 @@ test('copying IPv4 peers into a response in bulk gives the same peers as checkin
 test('does not throw when it reads a peer set that the writer has only partly updated', () => {
   const { store } = tableWithSwarmSizes([20])
   const words = buildChangeRecord(20, 1)
-  const at = store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET) + IPV4_SEEDER_SET_OFFSET
+  const at = setOf(store.pairOffsetOf(store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET), false), true)
   const [announcer, prefetcher] = [new Announcer(store, 1), new Prefetcher(store)]
   for (const root of [-1, store.peers4.unitInt32s.length / 3 - 2, 2 ** 31 - 1])
     for (const form of [12, 32, 56]) {

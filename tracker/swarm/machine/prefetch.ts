@@ -5,29 +5,21 @@
 // only time.
 
 import { peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
+import { EXTENSION, IPV4_PEER, TORRENT } from '../records/torrent.ts'
 import * as change from '../table/change.ts'
-import * as sets from '../table/family.ts'
+import type { PeerSetPool } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import * as pages from '../table/pages.ts'
+import * as peerSet from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
 
-const { IPV6_FLAG, SEEDER_FLAG } = change
-const { peerSetLayoutOf, peerSetSizeOf, directorySlotOf } = sets
-const {
-  CTRL_INDEX_LOG2_SIZE_OFFSET,
-  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
-  EXT_TAG_INDEX_OFFSET,
-  UNITS_PER_PAGE,
-  TORRENT_RECORD_WORDS,
-  HAS_TAG_INDEX_FLAG,
-} = layout
-const {
-  TORRENT_EXTENSION_LINK_OFFSET,
-  TORRENT_FLAGS_OFFSET,
-  IPV4_LEECHER_SET_OFFSET,
-  IPV4_SEEDER_SET_OFFSET,
-} = layout
-const { WHOLE_PAGE_SIZE_CLASS } = pages
+const { hasIpv6, isSeeder, networkPortOf } = change
+const { depthOfSet, directorySlotOf, rootOfSet, setOf, sizeOfSet } = peerSet
+const { UNITS_PER_PAGE } = layout
+const TORRENT_WORDS = TORRENT.wordCount
+const { ipv4: IPV4_SETS, extensionLink: EXTENSION_LINK } = TORRENT.offsets
+const TAG_INDEX = EXTENSION.offsets.tagIndex
+const PEER_WORDS = IPV4_PEER.wordCount
+const TIME_BUCKET = IPV4_PEER.offsets.timeBucket
 
 /**
  * Maximum number of announces per prefetch batch, a power of two. The data for a larger batch would not stay
@@ -130,11 +122,11 @@ export class Prefetcher {
   private prefetchTorrents(): number {
     const { lookupCount } = this
     this.lookupCount = 0
-    const { controlWords } = this.store
-    this.searchTorrentIndex(lookupCount, controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
+    const { control } = this.store
+    this.searchTorrentIndex(lookupCount, control.indexLog2Size)
     // A resize of the torrent index advances only as torrents are added, so the old index may stay in use
     // indefinitely.
-    const old = controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
+    const old = control.oldIndexLog2Size
     if (old === 0) return lookupCount
     let missed = 0
     for (let j = 0; j < lookupCount; j++) {
@@ -160,12 +152,12 @@ export class Prefetcher {
     const { likelyTorrentOffsets } = this
     const { torrentIndex, torrentRecords: T } = this.store
     for (let j = 0; j < n; j++)
-      candidateOffsets[j] = (torrentIndex[base | (nextSlots[j]! & (base - 1))]! - 1) * TORRENT_RECORD_WORDS
+      candidateOffsets[j] = (torrentIndex[base | (nextSlots[j]! & (base - 1))]! - 1) * TORRENT_WORDS
     let sum = 0
     for (let j = 0; j < n; j++) {
       // malloc starts a large buffer 16 bytes into a cache line, so each record spans two lines.
       const k = Math.max(candidateOffsets[j]!, 0)
-      sum ^= T[k]! ^ T[k | TORRENT_EXTENSION_LINK_OFFSET]!
+      sum ^= T[k]! ^ T[k | EXTENSION_LINK]!
     }
     this.prefetchedValueSink = sum
     let left = 0
@@ -191,7 +183,8 @@ export class Prefetcher {
     const { peers4 } = this.store
     for (let i = 0; i < count; i++) {
       const word = words[i]!
-      cacheLineOffsets[i] = (word & REFRESH_IPV6_FLAG) === 0 ? peerSlotOfRefresh(peers4, word) * 3 + 1 : 0
+      cacheLineOffsets[i] =
+        (word & REFRESH_IPV6_FLAG) === 0 ? peerSlotOfRefresh(peers4, word) * PEER_WORDS + TIME_BUCKET : 0
     }
     this.prefetchedValueSink = loadCacheLines(peers4.unitInt32s, count)
   }
@@ -204,17 +197,17 @@ export class Prefetcher {
       const position = lookupPositions[j]!
       const k = this.likelyTorrentOffsets[position]!
       const word0 = changeHeaderWords[position]!
-      if (k < 0 || (word0 & IPV6_FLAG) !== 0) continue
-      const seeder = (word0 & SEEDER_FLAG) !== 0
-      const own = k + (seeder ? IPV4_SEEDER_SET_OFFSET : IPV4_LEECHER_SET_OFFSET)
-      const leechersSuffice = seeder && peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) >= UNITS_PER_PAGE
-      for (let at = k + IPV4_LEECHER_SET_OFFSET; at <= k + IPV4_SEEDER_SET_OFFSET; at += 2) {
-        const root = T[at]!
-        const word = T[at + 1]!
-        const depth = peerSetLayoutOf(word) - 32
-        if (peerSetLayoutOf(word) <= WHOLE_PAGE_SIZE_CLASS)
-          listed = appendCacheLinesOfRange(listed, root * 3, peerSetSizeOf(word), 3)
-        else if (changes && (T[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0)
+      if (k < 0 || hasIpv6(word0)) continue
+      const seeder = isSeeder(word0)
+      const own = setOf(k + IPV4_SETS, seeder)
+      const leechersSuffice = seeder && sizeOfSet(T, setOf(k + IPV4_SETS, false)) >= UNITS_PER_PAGE
+      for (let i = 0; i < 2; i++) {
+        const at = setOf(k + IPV4_SETS, i === 1)
+        const root = rootOfSet(T, at)
+        const depth = depthOfSet(T, at)
+        if (depth < 0)
+          listed = appendCacheLinesOfRange(listed, root * PEER_WORDS, sizeOfSet(T, at), PEER_WORDS)
+        else if (changes && !this.store.hasTagIndex(k))
           // Without a tag index, the search for the client's identity tag scans all pages of the swarm.
           for (let slot = Math.min(1 << depth, MAX_PREFETCHED_PAGES_PER_SET) - 1; slot >= 0; slot--)
             pagesToPrefetch[count++] = root + slot
@@ -222,7 +215,10 @@ export class Prefetcher {
           if (changes || at === own)
             pagesToPrefetch[count++] =
               root +
-              directorySlotOf(hashing.hashIpv4Peer(announcedIpv4Addresses[position]!, word0 >>> 16), depth)
+              directorySlotOf(
+                hashing.hashIpv4Peer(announcedIpv4Addresses[position]!, networkPortOf(word0)),
+                depth,
+              )
           if (!changes && !(at === own && leechersSuffice))
             pagesToPrefetch[count++] = root + directorySlotOf(tagsOrSelectionRandoms[position]!, depth)
         }
@@ -239,12 +235,12 @@ export class Prefetcher {
     let count = 0
     for (let j = 0; j < n; j++) {
       const k = this.likelyTorrentOffsets[lookupPositions[j]!]!
-      if (k < 0 || (store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_TAG_INDEX_FLAG) === 0) continue
-      const at = store.extensionOffsetOf(k) + EXT_TAG_INDEX_OFFSET
-      const depth = peerSetLayoutOf(store.extensionRecords[at + 1]!) - 32
+      if (k < 0 || !store.hasTagIndex(k)) continue
+      const at = store.extensionOffsetOf(k) + TAG_INDEX
+      const depth = depthOfSet(store.extensionRecords, at)
       if (depth >= 0)
         pagesToPrefetch[count++] =
-          store.extensionRecords[at]! +
+          rootOfSet(store.extensionRecords, at) +
           directorySlotOf(store.hashing.hashWords(tagsOrSelectionRandoms, lookupPositions[j]!, 1), depth)
     }
     this.prefetchedValueSink = loadCacheLines(
@@ -260,10 +256,9 @@ export class Prefetcher {
  */
 function appendCacheLinesOfPages(
   listed: number,
-  { directory, pageAllocator, uint16sPerUnit }: sets.PeerSetPool,
+  { directory, pageAllocator, wordsPerUnit: unitWords }: PeerSetPool,
   count: number,
 ): number {
-  const unitWords = uint16sPerUnit >> 1
   for (let i = 0; i < count; i++) pagesToPrefetch[i] = directory.directoryWords[pagesToPrefetch[i]!]!
   for (let i = 0; i < count; i++) entryCountsByPage[i] = pageAllocator.unitCountOf(pagesToPrefetch[i]!)
   let n = listed

@@ -2,13 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import {
-  ALLOCATOR_USED_UNITS_OFFSET,
-  CTRL_PEER_ALLOCATORS_OFFSET,
-  CTRL_TORRENT_COUNT_OFFSET,
-  tableLimitsForMemory,
-  UNITS_PER_PAGE,
-} from '../table/layout.ts'
+import { tableLimitsForMemory, UNITS_PER_PAGE } from '../table/layout.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
 import { maxPeersPerAddress } from './address-limit.ts'
 
@@ -16,15 +10,15 @@ test('limits peers per address only when the table is nearly full, and to no few
   const limits = tableLimitsForMemory(64 << 20, false)
   const store = new Store(allocateTableBuffers(limits, true))
   const capacity = limits.pages4 * UNITS_PER_PAGE
-  store.controlWords[CTRL_PEER_ALLOCATORS_OFFSET + ALLOCATOR_USED_UNITS_OFFSET] = capacity * 0.7
+  store.control.ipv4Peers.unitCount = capacity * 0.7
   assert.equal(maxPeersPerAddress(store), Number.POSITIVE_INFINITY)
-  store.controlWords[CTRL_PEER_ALLOCATORS_OFFSET + ALLOCATOR_USED_UNITS_OFFSET] = capacity * 0.8
+  store.control.ipv4Peers.unitCount = capacity * 0.8
   const share = maxPeersPerAddress(store)
   assert.ok(share > 10_000 && share < capacity / 20, `${share} of ${capacity}`)
-  store.controlWords[CTRL_PEER_ALLOCATORS_OFFSET + ALLOCATOR_USED_UNITS_OFFSET] = 0
-  store.controlWords[CTRL_TORRENT_COUNT_OFFSET] = limits.torrents * 0.8
+  store.control.ipv4Peers.unitCount = 0
+  store.control.torrentCount = limits.torrents * 0.8
   assert.equal(maxPeersPerAddress(store), share)
   const small = new Store(allocateTableBuffers(tableLimitsForMemory(1, false), true))
-  small.controlWords[CTRL_TORRENT_COUNT_OFFSET] = 1e6
+  small.control.torrentCount = 1e6
   assert.equal(maxPeersPerAddress(small), 1000)
 })

@@ -1,18 +1,11 @@
 // Expires inactive peers. For each second of cluster time, the state machine checks a bounded share of the
 // torrents, so every member removes the same peers at the same log entry.
 
+import { TORRENT } from '../records/torrent.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import { type PeerSetPool, peerSetLayoutOf, peerSetSizeOf } from '../table/family.ts'
-import {
-  CTRL_EXPIRY_CURSOR_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  TIME_BUCKET_MS,
-  TORRENT_IN_USE_OFFSET,
-  TORRENT_RECORD_WORDS,
-  UNITS_PER_PAGE,
-} from '../table/layout.ts'
-import { WHOLE_PAGE_SIZE_CLASS } from '../table/pages.ts'
+import type { PeerSetPool } from '../table/family.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
+import { depthOfSet, rootOfSet, setOf, sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
 import { expireOwnerships, reclaimEndedOwnerSlots } from './socket-owners.ts'
 import type { TableWriter } from './table.ts'
@@ -35,8 +28,8 @@ const SOLE_PEER_TTL_FRACTION_WHEN_FULL = 0.625
  */
 export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const { store } = table
-  const c = store.controlWords
-  const top = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
+  const { control } = store
+  const top = control.torrentHighWater
   expireOwnerships(store)
   table.accounting.sweep(stepMs)
   if (top === 0) return
@@ -45,16 +38,16 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const soleLifetime = store.isNearlyFull ? Math.ceil(life * SOLE_PEER_TTL_FRACTION_WHEN_FULL) : life
   let remaining = Math.min(top, Math.max(MIN_TORRENTS_CHECKED_PER_SWEEP, share))
   let removalsLeft = MAX_PEERS_REMOVED_PER_SWEEP
-  let at = c[CTRL_EXPIRY_CURSOR_OFFSET]! % top
+  let at = control.expiryCursor % top
   for (; remaining > 0 && removalsLeft > 0; remaining--) {
-    if (store.torrentRecords[at * TORRENT_RECORD_WORDS + TORRENT_IN_USE_OFFSET] === 1)
-      removalsLeft -= expirePeersOfTorrent(table, at * TORRENT_RECORD_WORDS, life, soleLifetime)
+    const k = at * TORRENT.wordCount
+    if (store.torrentAt(k).isInUse) removalsLeft -= expirePeersOfTorrent(table, k, life, soleLifetime)
     at++
     if (at < top) continue
     at = 0
     reclaimEndedOwnerSlots(store)
   }
-  c[CTRL_EXPIRY_CURSOR_OFFSET] = at
+  control.expiryCursor = at
 }
 
 /** Returns how long a peer stays without announcing, in 16-second time buckets. */
@@ -77,26 +70,24 @@ function expirePeersOfTorrent(
     soleLifetime < normalLifetime && s.seederCountOf(k) + s.leecherCountOf(k) === 1
       ? soleLifetime
       : normalLifetime
-  const now = s.controlWords[CTRL_TIME_BUCKET_OFFSET]!
   const denied = s.hasActiveAccessList && !isTorrentAllowed(s, s.torrentRecords, k)
   const isExpired = (family: PeerSetPool, unit: number): boolean =>
-    denied ||
-    ((now - family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey]!) & 0xffff) > life
+    denied || s.bucketsSince(family.timeBucketOf(unit)) > life
   let gone = 0
   const e = s.extensionOffsetOf(k)
   for (let i = 0; i < 4; i++) {
     const v6 = i > 1
     if (v6 && e < 0) break
-    const family = v6 ? s.peers6 : s.peers4
-    const set = v6 ? s.extensionRecords : s.torrentRecords
+    const family = s.peersOf(v6)
+    const set = s.setsOf(v6)
     const seeder = (i & 1) === 1
-    const at = table.peerSetOffset(v6 ? e : k, v6, seeder)
-    if (!denied && maxPeerAgeInSet(family, set, at, now) <= life) continue
+    const at = setOf(s.pairOffsetOf(k, v6), seeder)
+    if (!denied && maxPeerAgeInSet(family, set, at, s.currentTimeBucket) <= life) continue
     gone += removeMatchingPeers(table, k, family, set, at, isExpired, (unit) =>
       table.removePeer(k, v6, seeder, unit),
     )
   }
-  if (e >= 0 && hasWebPeers(s, e))
+  if (hasWebPeers(s, k))
     for (const seeder of [false, true])
       gone += removeMatchingPeers(
         table,
@@ -107,7 +98,7 @@ function expirePeersOfTorrent(
         (family, unit) => hasNoLiveOwnerReplica(s, unit) || isExpired(family, unit),
         (unit) => {
           removeStoredWebPeer(s, e, seeder, unit)
-          if (table.isSwarmEmpty(k)) table.recordSwarmEmptySince(k)
+          table.noteIfEmpty(k)
         },
       )
   if (gone > 0) s.incrementCounter('expired', gone)
@@ -120,33 +111,18 @@ function expirePeersOfTorrent(
  * the sweep skip the slower removal for most sets.
  */
 function maxPeerAgeInSet(family: PeerSetPool, set: Int32Array, at: number, now: number): number {
-  if (peerSetLayoutOf(set[at + 1]!) <= WHOLE_PAGE_SIZE_CLASS)
-    return maxPeerAgeInRange(family, set[at]!, peerSetSizeOf(set[at + 1]!), now)
+  if (depthOfSet(set, at) < 0) return maxPeerAgeInRange(family, rootOfSet(set, at), sizeOfSet(set, at), now)
   let oldest = 0
-  family.forEachLeafPage(set, at, (page) => {
-    oldest = Math.max(
-      oldest,
-      maxPeerAgeInRange(family, page * UNITS_PER_PAGE, family.pageAllocator.unitCountOf(page), now),
-    )
+  family.forEachRun(set, at, (first, count) => {
+    oldest = Math.max(oldest, maxPeerAgeInRange(family, first, count, now))
   })
   return oldest
 }
 
-function maxPeerAgeInRange(
-  { unitUint16s, uint16sPerUnit, uint16sPerKey }: PeerSetPool,
-  first: number,
-  count: number,
-  now: number,
-): number {
+function maxPeerAgeInRange(family: PeerSetPool, first: number, count: number, now: number): number {
   let oldest = 0
-  for (
-    let q = first * uint16sPerUnit + uint16sPerKey, end = q + count * uint16sPerUnit;
-    q < end;
-    q += uint16sPerUnit
-  ) {
-    const age = (now - unitUint16s[q]!) & 0xffff
-    if (age > oldest) oldest = age
-  }
+  for (let unit = first; unit < first + count; unit++)
+    oldest = Math.max(oldest, (now - family.timeBucketOf(unit)) & 0xffff)
   return oldest
 }
 
@@ -160,7 +136,7 @@ function removeMatchingPeers(
   isGone: (family: PeerSetPool, unit: number) => boolean,
   remove: (unit: number) => void,
 ): number {
-  if (peerSetSizeOf(set[at + 1]!) === 0) return 0
+  if (sizeOfSet(set, at) === 0) return 0
   const { uint16sPerKey, uint16sPerUnit, unitUint16s } = family
   const keys: number[] = []
   family.forEachUnit(set, at, (unit) => {

@@ -1,18 +1,12 @@
 // Tests tables with capacity for more than 2^25 peers: a refresh reaches the right peer in any slot, and
-// smaller tables keep the refresh encoding of older logs.
+// smaller tables keep all check bits.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../fixtures/bootstrap.ts'
-import { ANNOUNCE_NO_UPDATE, ANNOUNCE_RENEWS_TIMESTAMP, Announcer } from '../queries/announce.ts'
+import { Announcer } from '../queries/announce.ts'
 import { copyRecordToLogFormat, KIND_PUT_PEER } from '../table/change.ts'
-import {
-  ALLOCATOR_HIGH_WATER_OFFSET,
-  CTRL_PEER_ALLOCATORS_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
-  tableLimitsForMemory,
-  UNITS_PER_PAGE,
-} from '../table/layout.ts'
+import { tableLimitsForMemory, UNITS_PER_PAGE } from '../table/layout.ts'
 
 /**
  * Stores a peer at position `unit` of a table for `units` peers, and checks that its timestamp can be
@@ -23,19 +17,19 @@ function assertRefreshWorksAtSlot(unit: number, units: number): number {
     ...tableLimitsForMemory(1 << 20, false),
     pages4: units / UNITS_PER_PAGE,
   })
-  store.controlWords[CTRL_PEER_ALLOCATORS_OFFSET + ALLOCATOR_HIGH_WATER_OFFSET] = unit / UNITS_PER_PAGE
+  store.peers4.pageAllocator.pages.state.highWater = unit / UNITS_PER_PAGE
   const record = Int32Array.of(KIND_PUT_PEER | (6881 << 16), 0x04030201, 0, 0, 0, 1, 2, 3, 4, 5, 77)
   const logged = new Int32Array(8)
   copyRecordToLogFormat(record, 0, logged, 0)
   apply.tableWriter.applyPutPeerRecord(logged, 0)
-  store.controlWords[CTRL_TIME_BUCKET_OFFSET]!++
+  store.control.timeBucket++
   const announcer = new Announcer(store, 1)
-  const announce = (): number => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
-  assert.equal(announce(), ANNOUNCE_RENEWS_TIMESTAMP)
+  const announce = () => announcer.announce(record, 0, 0, 1, new Uint16Array(0), 0)
+  assert.equal(announce(), 'refresh')
   apply.tableWriter.refreshPeerTimestamp(announcer.encodedPeerRefresh ^ (1 << 31))
-  assert.equal(announce(), ANNOUNCE_RENEWS_TIMESTAMP, 'the refresh word of another peer is ignored')
+  assert.equal(announce(), 'refresh', 'the refresh word of another peer is ignored')
   apply.tableWriter.refreshPeerTimestamp(announcer.encodedPeerRefresh)
-  assert.equal(announce(), ANNOUNCE_NO_UPDATE, `unit ${unit} of ${units}`)
+  assert.equal(announce(), 'no update', `unit ${unit} of ${units}`)
   return announcer.encodedPeerRefresh
 }
 

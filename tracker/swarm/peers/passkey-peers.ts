@@ -4,7 +4,15 @@
 import type { AccountPeers } from '../accounting/accounts.ts'
 import { decodeAnnounce, identityTagForPasskey } from '../accounting/announce.ts'
 import type { Account } from '../records/accounting.ts'
-import { CHANGE_BODY, IPV6_FLAG, loggedBodyOffset, PEER_DETAIL_WORDS, SEEDER_FLAG } from '../table/change.ts'
+import { copyWords } from '../records/record.ts'
+import {
+  addressWordCount,
+  CHANGE,
+  CHANGE_BODY,
+  loggedBodyOffset,
+  networkPortOf,
+  word0For,
+} from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { findPeerByTag } from './dual-stack.ts'
 import { UNCOUNTED_MARK_OFFSET } from './uncounted-seeders.ts'
@@ -12,15 +20,13 @@ import { webPeerSetOffset } from './web-peers.ts'
 
 /** Length of an IPv6 /64 prefix in 16-bit elements. A host may change its address within that prefix. */
 const IPV6_PREFIX_UINT16S = 4
-/** A header, an IPv6 address and a body. */
-const MAX_RECORD_WORDS = 5 + CHANGE_BODY.wordCount
 
 /** `evictByTag` removes the IPv4 and IPv6 peers with an identity tag from a torrent. */
 export function accountPeersOf(
   store: Store,
   evictByTag: (infoHash: Int32Array, tag: number) => void,
 ): AccountPeers {
-  const record = new Int32Array(MAX_RECORD_WORDS)
+  const record = new Int32Array(CHANGE.wordCount)
   return {
     evict: (account) => evictByTag(account.infoHash, tagOf(account)),
     isInSwarm(account) {
@@ -36,18 +42,20 @@ export function accountPeersOf(
       const v6 = four === null || (!four.seeder && six?.seeder === true)
       const found = v6 ? six : four
       if (found === null) return null
-      const { unitUint16s, unitInt32s, uint16sPerUnit, uint16sPerKey, peerDetailWords } = v6
-        ? store.peers6
-        : store.peers4
-      const [stored, details] = [found.peerSlot * uint16sPerUnit, found.peerSlot * PEER_DETAIL_WORDS]
-      const port = unitUint16s[stored + uint16sPerKey - 1]!
-      record.fill(0)
-      record[0] = (port << 16) | (v6 ? IPV6_FLAG : 0) | (found.seeder ? SEEDER_FLAG : 0)
+      const family = store.peersOf(v6)
+      const unit = found.peerSlot
+      record.fill(0).set([word0For(family.networkPortOf(unit), v6, found.seeder)])
       const body = loggedBodyOffset(record, 0)
       const { peerId, passkey } = CHANGE_BODY.offsets
-      record.set(unitInt32s.subarray(stored / 2, stored / 2 + body - 1), 1)
+      copyWords(
+        family.unitInt32s,
+        unit * family.wordsPerUnit,
+        record,
+        CHANGE.offsets.address,
+        addressWordCount(v6),
+      )
       record.set(account.infoHash, body)
-      record.set(peerDetailWords.subarray(details, details + PEER_DETAIL_WORDS), body + peerId)
+      family.copyDetails(unit, record, body + peerId)
       if (found.seeder) record[body + peerId + UNCOUNTED_MARK_OFFSET] = 0
       record[body + passkey] = account.passkey
       return decodeAnnounce(store, record, 0)
@@ -56,12 +64,12 @@ export function accountPeersOf(
       const k = store.findTorrentOffset(account.infoHash, 0)
       const found = k < 0 ? null : findPeerByTag(store, k, isIpv6, tagOf(account))
       if (found === null) return 'none'
-      const { unitUint16s, uint16sPerUnit, uint16sPerKey } = isIpv6 ? store.peers6 : store.peers4
+      const { unitUint16s, uint16sPerUnit, uint16sPerKey } = store.peersOf(isIpv6)
       const stored = found.peerSlot * uint16sPerUnit
       const addressLength = uint16sPerKey - 1
       let equal = 0
       while (equal < addressLength && unitUint16s[stored + equal] === uint16At(address, equal)) equal++
-      if (equal === addressLength && unitUint16s[stored + equal] === header >>> 16) return 'endpoint'
+      if (equal === addressLength && unitUint16s[stored + equal] === networkPortOf(header)) return 'endpoint'
       return equal >= Math.min(addressLength, IPV6_PREFIX_UINT16S) ? 'address' : 'none'
     },
   }
@@ -74,7 +82,7 @@ function tagOf({ peerIdHash, passkey }: Account): number {
 function hasWebPeer(store: Store, k: number, key: Int32Array): boolean {
   const { peers6, extensionRecords } = store
   const e = store.extensionOffsetOf(k)
-  for (let i = 0; i < peers6.uint16sPerKey; i++) peers6.lookupKey[i] = uint16At(key, i)
+  peers6.lookupKeyWords.set(key)
   const hasKey = (seeder: boolean) =>
     peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder)) >= 0
   return e >= 0 && (hasKey(false) || hasKey(true))

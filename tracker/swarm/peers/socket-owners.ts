@@ -4,19 +4,10 @@
 // batch, when the member is removed, or after SILENT_OWNER_REPLICA_TIMEOUT_MS without a batch. Nothing is
 // then routed to it, and the sweep removes the peers that have no other owner. If all slots are taken, new
 // peers are rejected as in a full table.
-//
-// A slot has 4 words: member ID (low, high), incarnation and state. The state is 0 for a free slot, or
-// OWNER_LIVE_FLAG | the time bucket of the last batch, or OWNERSHIP_ENDED_FLAG | the number of sweep rounds
-// until the slot can be reused.
 
-import {
-  CTRL_ENDED_OWNER_MASK_OFFSET,
-  CTRL_LIVE_OWNER_MASK_OFFSET,
-  CTRL_SOCKET_OWNERS_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
-  MAX_WEBSOCKET_OWNER_REPLICAS,
-  TIME_BUCKET_MS,
-} from '../table/layout.ts'
+import { CONTROL, type Control } from '../records/control.ts'
+import { wordsOf } from '../records/record.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
 /**
@@ -25,44 +16,26 @@ import type { Store } from '../table/store.ts'
  */
 const SILENT_OWNER_REPLICA_TIMEOUT_MS = 48_000
 
-const OWNER_LIVE_FLAG = 1 << 16
-const OWNERSHIP_ENDED_FLAG = 1 << 17
 /**
  * After a replica stops owning WebSocket peers, its owner slot is reused only after this many passes of the
  * expiry sweep: the pass in progress and one full pass.
  */
 const SWEEP_ROUNDS_BEFORE_REUSE = 2
 
+type SocketOwner = Control['socketOwners'][number]
+
 /**
  * Returns the bit that marks the WebSocket peers of one run (`incarnation`) of a member's process, or 0 if it
  * has none.
  */
 export function ownerBitOf(store: Store, member: number, incarnation: number): number {
-  const c = store.controlWords
-  if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return 0
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
-    if (isLiveOwnerSlotOf(c, i, member, incarnation)) return 1 << i
-  return 0
+  const owner = liveOwnersOf(store, member).find((each) => each.incarnation === incarnation)
+  return owner === undefined ? 0 : bitOf(store, owner)
 }
 
 /** True if another run of a member's process than `incarnation` still owns WebSocket peers. */
-export function hasOtherOwningRun({ controlWords: c }: Store, member: number, incarnation: number): boolean {
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
-    const other = c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 2]!
-    if (other !== incarnation && isLiveOwnerSlotOf(c, i, member, other)) return true
-  }
-  return false
-}
-
-function isLiveOwnerSlotOf(c: Int32Array, i: number, member: number, incarnation: number): boolean {
-  const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
-  return (
-    (c[at + 3]! & OWNER_LIVE_FLAG) !== 0 && ownerSlotBelongsTo(c, at, member) && c[at + 2] === incarnation
-  )
-}
-
-function ownerSlotBelongsTo(c: Int32Array, at: number, member: number): boolean {
-  return c[at] === (member | 0) && c[at + 1] === Math.floor(member / 2 ** 32)
+export function hasOtherOwningRun(store: Store, member: number, incarnation: number): boolean {
+  return liveOwnersOf(store, member).some((owner) => owner.incarnation !== incarnation)
 }
 
 /**
@@ -70,9 +43,8 @@ function ownerSlotBelongsTo(c: Int32Array, at: number, member: number): boolean 
  * holds their connections.
  */
 export function memberOfOwnerBit(store: Store, bit: number): number {
-  const c = store.controlWords
-  const at = CTRL_SOCKET_OWNERS_OFFSET + (31 - Math.clz32(bit)) * 4
-  return (c[at + 3]! & OWNER_LIVE_FLAG) === 0 ? 0 : (c[at]! >>> 0) + c[at + 1]! * 2 ** 32
+  const owner = store.socketOwners[31 - Math.clz32(bit)]
+  return owner?.state === 'live' ? owner.member : 0
 }
 
 /**
@@ -82,19 +54,14 @@ export function memberOfOwnerBit(store: Store, bit: number): number {
 export function allocateOwnerBit(store: Store, member: number, incarnation: number): number {
   const known = ownerBitOf(store, member, incarnation)
   if (known !== 0) return known
-  const c = store.controlWords
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
-    const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
-    if (c[at + 3] !== 0) continue
-    c[at] = member
-    c[at + 1] = Math.floor(member / 2 ** 32)
-    c[at + 2] = incarnation
-    c[at + 3] = c[CTRL_TIME_BUCKET_OFFSET]! | OWNER_LIVE_FLAG
-    Atomics.store(c, CTRL_LIVE_OWNER_MASK_OFFSET, c[CTRL_LIVE_OWNER_MASK_OFFSET]! | (1 << i))
-    return 1 << i
+  const owner = store.socketOwners.find(({ state }) => state === 'free')
+  if (owner === undefined) {
+    store.incrementCounter('websocket_owners_refused_full')
+    return 0
   }
-  store.incrementCounter('websocket_owners_refused_full')
-  return 0
+  Object.assign(owner, { member, incarnation, lastBatchTimeBucket: store.currentTimeBucket, state: 'live' })
+  Atomics.or(store.controlWords, CONTROL.offsets.liveOwnerMask, bitOf(store, owner))
+  return bitOf(store, owner)
 }
 
 /**
@@ -102,14 +69,9 @@ export function allocateOwnerBit(store: Store, member: number, incarnation: numb
  * other runs. The state machine calls this for each batch.
  */
 export function renewWebPeerOwnership(store: Store, member: number, incarnation: number): void {
-  const c = store.controlWords
-  if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
-    const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
-    if ((c[at + 3]! & OWNER_LIVE_FLAG) === 0 || !ownerSlotBelongsTo(c, at, member)) continue
-    if (c[at + 2] === incarnation) c[at + 3] = c[CTRL_TIME_BUCKET_OFFSET]! | OWNER_LIVE_FLAG
-    else markOwnerSlotEnded(store, i)
-  }
+  for (const owner of liveOwnersOf(store, member))
+    if (owner.incarnation === incarnation) owner.lastBatchTimeBucket = store.currentTimeBucket
+    else endOwner(store, owner)
 }
 
 /**
@@ -117,19 +79,13 @@ export function renewWebPeerOwnership(store: Store, member: number, incarnation:
  * may call this.
  */
 export function endWebPeerOwnership(store: Store, member: number, incarnation: number): void {
-  const bitMask = ownerBitOf(store, member, incarnation)
-  if (bitMask !== 0) markOwnerSlotEnded(store, 31 - Math.clz32(bitMask))
+  for (const owner of liveOwnersOf(store, member))
+    if (owner.incarnation === incarnation) endOwner(store, owner)
 }
 
 /** Ends a permanently removed member's ownership of WebSocket peers. Only the state machine may call this. */
 export function endOwnershipOfRemovedMember(store: Store, member: number): void {
-  const c = store.controlWords
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++)
-    if (
-      (c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3]! & OWNER_LIVE_FLAG) !== 0 &&
-      ownerSlotBelongsTo(c, CTRL_SOCKET_OWNERS_OFFSET + i * 4, member)
-    )
-      markOwnerSlotEnded(store, i)
+  for (const owner of liveOwnersOf(store, member)) endOwner(store, owner)
 }
 
 /**
@@ -137,22 +93,10 @@ export function endOwnershipOfRemovedMember(store: Store, member: number): void 
  * state machine calls this once per second.
  */
 export function expireOwnerships(store: Store): void {
-  const c = store.controlWords
-  if (c[CTRL_LIVE_OWNER_MASK_OFFSET] === 0) return
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
-    const word = c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3]!
-    if ((word & OWNER_LIVE_FLAG) === 0) continue
-    if (((c[CTRL_TIME_BUCKET_OFFSET]! - word) & 0xffff) * TIME_BUCKET_MS > SILENT_OWNER_REPLICA_TIMEOUT_MS)
-      markOwnerSlotEnded(store, i)
+  for (const owner of store.socketOwners) {
+    const silentMs = store.bucketsSince(owner.lastBatchTimeBucket) * TIME_BUCKET_MS
+    if (owner.state === 'live' && silentMs > SILENT_OWNER_REPLICA_TIMEOUT_MS) endOwner(store, owner)
   }
-}
-
-function markOwnerSlotEnded(store: Store, i: number): void {
-  const c = store.controlWords
-  c[CTRL_SOCKET_OWNERS_OFFSET + i * 4 + 3] = OWNERSHIP_ENDED_FLAG | SWEEP_ROUNDS_BEFORE_REUSE
-  Atomics.store(c, CTRL_LIVE_OWNER_MASK_OFFSET, c[CTRL_LIVE_OWNER_MASK_OFFSET]! & ~(1 << i))
-  c[CTRL_ENDED_OWNER_MASK_OFFSET]! |= 1 << i
-  store.incrementCounter('websocket_owners_ended')
 }
 
 /**
@@ -160,12 +104,22 @@ function markOwnerSlotEnded(store: Store, i: number): void {
  * refers to them any more. The state machine calls this after each pass over the table.
  */
 export function reclaimEndedOwnerSlots(store: Store): void {
-  const c = store.controlWords
-  if (c[CTRL_ENDED_OWNER_MASK_OFFSET] === 0) return
-  for (let i = 0; i < MAX_WEBSOCKET_OWNER_REPLICAS; i++) {
-    const at = CTRL_SOCKET_OWNERS_OFFSET + i * 4
-    if ((c[at + 3]! & OWNERSHIP_ENDED_FLAG) === 0 || (--c[at + 3]! & 0xffff) !== 0) continue
-    c.fill(0, at, at + 4)
-    c[CTRL_ENDED_OWNER_MASK_OFFSET]! &= ~(1 << i)
-  }
+  for (const owner of store.socketOwners)
+    if (owner.state === 'ended' && --owner.passesUntilFree === 0) wordsOf(owner).fill(0)
+}
+
+function liveOwnersOf({ control, socketOwners }: Store, member: number): SocketOwner[] {
+  if (control.liveOwnerMask === 0) return []
+  return socketOwners.filter((owner) => owner.state === 'live' && owner.member === member)
+}
+
+function bitOf({ socketOwners }: Store, owner: SocketOwner): number {
+  return 1 << socketOwners.indexOf(owner)
+}
+
+function endOwner(store: Store, owner: SocketOwner): void {
+  owner.state = 'ended'
+  owner.passesUntilFree = SWEEP_ROUNDS_BEFORE_REUSE
+  Atomics.and(store.controlWords, CONTROL.offsets.liveOwnerMask, ~bitOf(store, owner))
+  store.incrementCounter('websocket_owners_ended')
 }

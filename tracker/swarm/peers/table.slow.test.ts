@@ -247,7 +247,7 @@ test('expires a peer after twice the maximum interval unless it refreshes', () =
     driver.timeMs = s * 1000
     const out = new Uint16Array(600)
     const refreshes: number[] = []
-    if (w.announcer.announce(words, 0, 50, 1, out, 0) === 1) {
+    if (w.announcer.announce(words, 0, 50, 1, out, 0) === 'refresh') {
       refreshes.push(w.announcer.encodedPeerRefresh)
       refreshed++
     }
@@ -399,7 +399,7 @@ test('a seeder gets leechers first, a leecher gets both, and no peer gets itself
   const leecherSeen = new Set<number>()
   for (let i = 0; i < 200; i++) {
     const s = announce(joins[5]!, 40)
-    assert.equal(s.what, 0)
+    assert.equal(s.what, 'no update')
     assert.equal(s.self, false)
     assert.deepEqual(s.ports, Array(40).fill(2), 'leechers first')
     const l = announce(joins[299]!, 40)

@@ -2,27 +2,33 @@
 // replica thread. It uses no clock and no randomness, so the same calls produce the same bytes. Every
 // modification of a swarm happens under that swarm's seqlock. tracker/swarm/queries/announce.ts classifies
 // requests before they are logged.
+//
+// Throughout, words[at] is a change record in the log's format, and words[body] is its body, which starts
+// with the info_hash (table/change.ts).
 
 import { invariant } from '@skep/wire/invariant.ts'
 import { Accounting } from '../accounting/accounting.ts'
 import { identityTagOfRecord } from '../accounting/announce.ts'
 import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
+import { copyWords, type ViewOf } from '../records/record.ts'
+import { INFO_HASH_WORDS, PEER_DETAILS, TORRENT } from '../records/torrent.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
+import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
-import * as layout from '../table/layout.ts'
+import type { PeerSetPool } from '../table/family.ts'
+import { TIME_BUCKET_MS, UNITS_PER_PAGE } from '../table/layout.ts'
+import * as peerSet from '../table/peer-set.ts'
 import {
   freePublication,
   mayPublish,
-  wasPublishedWithToken,
+  type PUBLICATION_RECORD,
   writePublication,
 } from '../table/publications.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
 import {
+  dropTagIndex,
   type FoundPeer,
   findPeerByTag,
-  identityTagOf,
   registerIdentityTag,
   unregisterIdentityTag,
 } from './dual-stack.ts'
@@ -34,42 +40,17 @@ import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
 import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
 import { clearWebPeers, hasWebPeers, putWebPeer, removeOwner, removeStoredWebPeer } from './web-peers.ts'
 
-const {
-  COMPLETED_EVENT_FLAG,
-  PEER_DETAIL_WORDS,
-  HAS_PEER_DETAILS_FLAG,
-  IPV6_FLAG,
-  SEEDER_FLAG,
-  WEBSOCKET_PEER_FLAG,
-} = change
-const {
-  TIME_BUCKET_MS,
-  CTRL_TIME_BUCKET_OFFSET,
-  CTRL_EXTENSION_FREE_LIST_OFFSET,
-  CTRL_TORRENT_FREE_LIST_OFFSET,
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  CTRL_TORRENT_COUNT_OFFSET,
-  EXT_NEXT_FREE_OFFSET,
-  EXT_IPV6_LEECHER_SET_OFFSET,
-  EXT_IPV6_SEEDER_SET_OFFSET,
-  EXT_TAG_INDEX_OFFSET,
-  HAS_PRIVATE_IP_FLAG,
-  TORRENT_RECORD_WORDS,
-  TORRENT_DOWNLOAD_COUNT_OFFSET,
-  TORRENT_EMPTY_SINCE_OFFSET,
-  TORRENT_FLAGS_OFFSET,
-  TORRENT_NEXT_FREE_OFFSET,
-  IPV4_LEECHER_SET_OFFSET,
-  TORRENT_METADATA_LINK_OFFSET,
-  IPV4_SEEDER_SET_OFFSET,
-  TORRENT_SEQLOCK_OFFSET,
-  TORRENT_IN_USE_OFFSET,
-} = layout
+const { CHANGE_ADDRESS_OFFSET, COMPLETED_EVENT_FLAG, hasIpv6, isSeeder, isWebPeer, loggedBodyOffset } = change
+const { setOf } = peerSet
+const SEQLOCK = TORRENT.offsets.seqlock
+const PEER_ID = change.CHANGE_BODY.offsets.peerId
+/** A seqlock wraps around before it exceeds the small integers of V8. */
+const SEQLOCK_MASK = 2 ** 30 - 1
 
 /** How long an empty torrent is kept if it is published or has completed downloads, in milliseconds. */
 const EMPTY_TORRENT_TTL_MS = 86_400_000
 
-const NO_PEER_ID = new Int32Array(5)
+const NO_PEER_ID = PEER_DETAILS.create().peerId
 
 export class TableWriter {
   declare readonly store: Store
@@ -98,64 +79,54 @@ export class TableWriter {
    */
   applyPutPeerRecord(words: Int32Array, at: number, guess = -1): void {
     const s = this.store
-    const word0 = words[at]!
-    const hash = at + ((word0 & IPV6_FLAG) !== 0 ? 5 : 2)
-    if (s.hasActiveAccessList && !isTorrentAllowed(s, words, hash)) {
+    const body = loggedBodyOffset(words, at)
+    if (s.hasActiveAccessList && !isTorrentAllowed(s, words, body)) {
       this.store.incrementCounter('changes_denied')
       return
     }
-    if (this.isPasskeyTagTaken(words, at, hash)) return
+    if (this.isPasskeyTagTaken(words, at, body)) return
     // Accounting comes first, because the client's session must exist when its completion is counted.
-    if (this.accounting.admit(words, at)) this.storePeer(words, at, hash, guess)
+    if (this.accounting.admit(words, at)) this.storePeer(words, at, body, guess)
   }
 
   /** Stores the peer of a change record, unless the table is full. */
-  private storePeer(words: Int32Array, at: number, hash: number, guess: number): void {
-    let k = this.store.findTorrentOffset(words, hash, guess)
-    if (k < 0) k = this.createTorrent(words, hash)
+  private storePeer(words: Int32Array, at: number, body: number, guess: number): void {
+    let k = this.store.findTorrentOffset(words, body, guess)
+    if (k < 0) k = this.createTorrent(words, body)
     if (k < 0) {
       this.store.incrementCounter('torrents_refused_full')
       return
     }
     this.beginSwarmWrite(k)
-    if (!this.putPeer(k, words, at, hash)) {
+    if (!this.putPeer(k, words, at, body)) {
       this.store.incrementCounter('peers_refused_full')
-      if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
+      this.noteIfEmpty(k)
     }
     this.endSwarmWrite(k)
     this.dropTorrentIfUnused(k)
   }
 
-  /**
-   * Applies the publication record at words[at..] (tracker/swarm/table/publications.ts). An existing
-   * publication is replaced only by a token holder.
-   */
-  applyPublication(words: Int32Array, at: number): void {
+  /** Stores a publication. An existing one is replaced only by a token holder. */
+  applyPublication(record: ViewOf<typeof PUBLICATION_RECORD>): void {
     const s = this.store
-    if (
-      !mayPublish(s, wasPublishedWithToken(words, at)) ||
-      (s.hasActiveAccessList && !isTorrentAllowed(s, words, at + 1))
-    ) {
+    const { infoHash, hadWriteToken } = record
+    if (!mayPublish(s, hadWriteToken) || !isTorrentAllowed(s, infoHash, 0)) {
       s.incrementCounter('changes_denied')
       return
     }
-    let k = s.findTorrentOffset(words, at + 1)
-    if (
-      k >= 0 &&
-      s.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET] !== 0 &&
-      !wasPublishedWithToken(words, at)
-    ) {
+    let k = s.findTorrentOffset(infoHash, 0)
+    if (k >= 0 && s.torrentAt(k).publicationLink !== 0 && !hadWriteToken) {
       s.incrementCounter('duplicate_publications')
       return
     }
-    if (k < 0) k = this.createTorrent(words, at + 1)
+    if (k < 0) k = this.createTorrent(infoHash, 0)
     if (k < 0) {
       s.incrementCounter('torrents_refused_full')
       return
     }
     this.beginSwarmWrite(k)
-    s.incrementCounter(writePublication(s, k, words, at) ? 'publications' : 'publications_refused_full')
-    if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
+    s.incrementCounter(writePublication(s, k, record) ? 'publications' : 'publications_refused_full')
+    this.noteIfEmpty(k)
     this.endSwarmWrite(k)
     this.dropTorrentIfUnused(k)
   }
@@ -166,46 +137,45 @@ export class TableWriter {
    */
   importPeer(k: number, record: Int32Array, age: number): boolean {
     const s = this.store
-    const v6 = (record[0]! & IPV6_FLAG) !== 0
+    const [word0 = 0] = record
+    const body = loggedBodyOffset(record, 0)
     const joins = s.readCounter('joins')
-    if (!this.putPeer(k, record, 0, v6 ? 5 : 2)) return false
+    if (!this.putPeer(k, record, 0, body)) return false
     // The peer's join was counted by its previous shard.
     s.incrementCounter('joins', joins - s.readCounter('joins'))
     const family = this.loadLookupKey(record, 0)
-    const set = this.peerSetOffset(v6 ? s.extensionOffsetOf(k) : k, v6, (record[0]! & SEEDER_FLAG) !== 0)
-    const unit = family.findByLookupKey(v6 ? s.extensionRecords : s.torrentRecords, set)
+    const unit = s.findPeer(k, hasIpv6(word0), isSeeder(word0))
     // Only the previous shard knows whether a seeder is uncounted, so its details replace the new mark.
-    this.writePeerFields(family, unit, identityTagOf(family, unit), record, 0, v6 ? 5 : 2)
-    family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey] = s.currentTimeBucket - age
+    this.writePeerFields(family, unit, family.identityTagOf(unit), record, 0)
+    family.setTimeBucket(unit, s.currentTimeBucket - age)
     return true
   }
 
-  private putPeer(k: number, words: Int32Array, at: number, hash: number): boolean {
+  private putPeer(k: number, words: Int32Array, at: number, body: number): boolean {
     const s = this.store
-    if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
+    if (isWebPeer(words[at]!)) {
       this.loadLookupKey(words, at)
       const owner = allocateOwnerBit(s, this.batchMemberId, this.batchMemberIncarnation)
       return putWebPeer(s, k, words, at, owner, () => this.countCompletion(k, words, at))
     }
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const base = v6 ? s.ensureExtensionRecord(k) : k
-    if (base < 0) return false
+    const v6 = hasIpv6(words[at]!)
+    if (v6 && s.ensureExtensionRecord(k) < 0) return false
     const family = this.loadLookupKey(words, at)
-    const set = v6 ? s.extensionRecords : s.torrentRecords
-    const seeder = (words[at]! & SEEDER_FLAG) !== 0
-    let tag = identityTagOfRecord(words, at, hash)
-    const target = this.peerSetOffset(base, v6, seeder)
-    const other = this.peerSetOffset(base, v6, !seeder)
+    const set = s.setsOf(v6)
+    const seeder = isSeeder(words[at]!)
+    let tag = identityTagOfRecord(words, at, body)
+    const target = setOf(s.pairOffsetOf(k, v6), seeder)
+    const other = setOf(s.pairOffsetOf(k, v6), !seeder)
     let unit = family.findByLookupKey(set, target)
     const here = unit >= 0
     const old = here ? unit : family.findByLookupKey(set, other)
-    const oldTag = old >= 0 ? identityTagOf(family, old) : 0
+    const oldTag = old >= 0 ? family.identityTagOf(old) : 0
     let known = old >= 0
     let wasSeeder = known && here === seeder
     let wasCounted = wasSeeder && !isUncountedSeeder(family, old)
     const isCompletedEvent = (words[at]! & COMPLETED_EVENT_FLAG) !== 0
     if (here && oldTag === tag) {
-      this.writePeerFields(family, unit, tag, words, at, hash)
+      this.writePeerFields(family, unit, tag, words, at)
       if (seeder && !wasCounted && !this.isCountedInFamily(k, !v6, tag)) {
         if (isCompletedEvent) this.countCompletion(k, words, at)
         else markUncountedSeeder(family, unit)
@@ -215,7 +185,7 @@ export class TableWriter {
     if (known) unregisterIdentityTag(this.store, k, v6, oldTag, wasSeeder, family.hashStoredKey(old))
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
-      if (sameTag !== null && !isOldEndpointOfClient(family, sameTag.peerSlot, words[at]!, words, hash + 6)) {
+      if (sameTag !== null && !isOldEndpointOfClient(family, sameTag.peerSlot, words, at)) {
         // Two clients have the same identity tag. Keep both, and store the new one without a tag.
         tag = 0
         this.store.incrementCounter('tag_collisions')
@@ -224,7 +194,7 @@ export class TableWriter {
           wasSeeder = sameTag.seeder
           wasCounted = wasSeeder && !isUncountedSeeder(family, sameTag.peerSlot)
         }
-        this.removeOldEndpoint(k, v6, family, tag, sameTag)
+        this.removeOldEndpoint(k, v6, sameTag)
         known = true
       }
     }
@@ -240,7 +210,7 @@ export class TableWriter {
       if (old >= 0) family.removeUnit(set, other, family.findByLookupKey(set, other))
       this.flagSwarmIfPrivateAddress(k, words, at)
     }
-    this.writePeerFields(family, unit, tag, words, at, hash)
+    this.writePeerFields(family, unit, tag, words, at)
     const otherFamilySeeds = registerIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
     if (seeder && !wasCounted && !(otherFamilySeeds && this.isCountedInFamily(k, !v6, tag))) {
       // A stored leecher that becomes a seeder needs no event.
@@ -248,7 +218,7 @@ export class TableWriter {
       else markUncountedSeeder(family, unit)
     }
     if (!known) this.store.incrementCounter('joins')
-    s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] = 0
+    if (s.isMarkedEmpty(k)) s.editTorrent(k).isEmpty = false
     return true
   }
 
@@ -256,13 +226,13 @@ export class TableWriter {
   private isCountedInFamily(k: number, v6: boolean, tag: number): boolean {
     const s = this.store
     const found = tag === 0 ? null : findPeerByTag(s, k, v6, tag)
-    return found?.seeder === true && !isUncountedSeeder(v6 ? s.peers6 : s.peers4, found.peerSlot)
+    return found?.seeder === true && !isUncountedSeeder(s.peersOf(v6), found.peerSlot)
   }
 
   /** Updates the `downloaded` count (BEP 48) for the change record at words[at], unless it is a repeat. */
   private countCompletion(k: number, words: Int32Array, at: number): void {
     if (!this.accounting.claimCompletion(words, at)) return
-    this.store.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!++
+    this.store.editTorrent(k).downloadCount++
     this.store.incrementCounter('completions')
   }
 
@@ -270,13 +240,13 @@ export class TableWriter {
    * True if a change record has a passkey, and a peer with another peer_id has its identity tag. The record
    * must then be ignored, because accounting finds and evicts a passkey's peers by their tags.
    */
-  private isPasskeyTagTaken(words: Int32Array, at: number, hash: number): boolean {
+  private isPasskeyTagTaken(words: Int32Array, at: number, body: number): boolean {
     const s = this.store
-    const k = this.isIdentifiedByPasskey(words[at]!) ? s.findTorrentOffset(words, hash) : -1
+    const k = this.isIdentifiedByPasskey(words[at]!) ? s.findTorrentOffset(words, body) : -1
     for (let i = 0; k >= 0 && i < 2; i++) {
-      const found = findPeerByTag(s, k, i === 1, identityTagOfRecord(words, at, hash))
-      const family = i === 1 ? s.peers6 : s.peers4
-      if (found === null || hasPeerId(family, found.peerSlot, words, hash + 6)) continue
+      const found = findPeerByTag(s, k, i === 1, identityTagOfRecord(words, at, body))
+      const family = s.peersOf(i === 1)
+      if (found === null || hasPeerId(family, found.peerSlot, words, body + PEER_ID)) continue
       // A peer has no peer_id if it came from a shard or a backup without peer details.
       if (hasPeerId(family, found.peerSlot, NO_PEER_ID, 0)) continue
       s.incrementCounter('tag_collisions')
@@ -291,11 +261,8 @@ export class TableWriter {
   }
 
   /** Removes the old entry of a client that has moved to the endpoint in `family.lookupKey`. */
-  private removeOldEndpoint(k: number, v6: boolean, family: PeerSetPool, tag: number, from: FoundPeer): void {
-    unregisterIdentityTag(this.store, k, v6, tag, from.seeder, family.hashStoredKey(from.peerSlot))
-    const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
-    const base = v6 ? this.store.extensionOffsetOf(k) : k
-    family.removeUnit(set, this.peerSetOffset(base, v6, from.seeder), from.peerSlot)
+  private removeOldEndpoint(k: number, v6: boolean, { seeder, peerSlot }: FoundPeer): void {
+    this.removeFromSet(k, v6, seeder, peerSlot)
     this.store.incrementCounter('moves')
   }
 
@@ -305,51 +272,38 @@ export class TableWriter {
     tag: number,
     words: Int32Array,
     at: number,
-    hash: number,
   ): void {
-    family.copyBeforeWrite(unit, 1)
-    const u = family.unitUint16s
-    const q = unit * family.uint16sPerUnit + family.uint16sPerKey
-    u[q] = this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
-    u[q + 1] = tag
-    u[q + 2] = tag >>> 16
-    if (family.peerDetailWords.length === 0) return
-    const has = (words[at]! & HAS_PEER_DETAILS_FLAG) !== 0
-    for (let i = 0; i < PEER_DETAIL_WORDS; i++)
-      family.peerDetailWords[unit * 12 + i] = has ? words[hash + 6 + i]! : 0
-    writePasskeyDetail(family, unit, words, at, hash)
+    family.writePeer(unit, this.store.currentTimeBucket, tag, words, change.loggedDetailsOffset(words, at))
+    writePasskeyDetail(family, unit, words, at)
   }
 
   /** Removes the peer of a record with event `stopped`. */
   applyLeaveRecord(words: Int32Array, at: number): void {
-    const hash = at + ((words[at]! & IPV6_FLAG) !== 0 ? 5 : 2)
-    if (this.isPasskeyTagTaken(words, at, hash)) return
-    this.removeStoppedPeer(words, at, hash)
+    const body = loggedBodyOffset(words, at)
+    if (this.isPasskeyTagTaken(words, at, body)) return
+    this.removeStoppedPeer(words, at, body)
     this.accounting.recordStop(words, at)
   }
 
-  private removeStoppedPeer(words: Int32Array, at: number, hash: number): void {
+  private removeStoppedPeer(words: Int32Array, at: number, body: number): void {
     const s = this.store
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const k = s.findTorrentOffset(words, hash)
+    const v6 = hasIpv6(words[at]!)
+    const k = s.findTorrentOffset(words, body)
     if (k < 0) return
-    const base = v6 ? s.extensionOffsetOf(k) : k
-    if (base < 0) return
+    if (s.pairOffsetOf(k, v6) < 0) return
     const family = this.loadLookupKey(words, at)
-    if ((words[at]! & WEBSOCKET_PEER_FLAG) !== 0) {
-      this.removeWebPeer(k, base, words, at)
+    if (isWebPeer(words[at]!)) {
+      this.removeWebPeer(k, s.extensionOffsetOf(k), words, at)
       return
     }
-    const set = v6 ? s.extensionRecords : s.torrentRecords
     let known = false
     for (const seeder of [true, false]) {
-      const setAt = this.peerSetOffset(base, v6, seeder)
-      const unit = family.findByLookupKey(set, setAt)
+      const unit = s.findPeer(k, v6, seeder)
       if (unit < 0) continue
       known = true
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
-    if (!known) this.stopAtOldEndpoint(k, family, words, at, hash)
+    if (!known) this.stopAtOldEndpoint(k, family, words, at, body)
     this.dropTorrentIfUnused(k)
   }
 
@@ -359,7 +313,7 @@ export class TableWriter {
     if (gone === null) return
     this.beginSwarmWrite(k)
     removeStoredWebPeer(s, e, gone.seeder, gone.unit)
-    if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
+    this.noteIfEmpty(k)
     this.endSwarmWrite(k)
     s.incrementCounter('leaves')
     this.dropTorrentIfUnused(k)
@@ -378,12 +332,12 @@ export class TableWriter {
     family: PeerSetPool,
     words: Int32Array,
     at: number,
-    hash: number,
+    body: number,
   ): void {
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const tag = identityTagOfRecord(words, at, hash)
+    const v6 = hasIpv6(words[at]!)
+    const tag = identityTagOfRecord(words, at, body)
     const sameTag = tag === 0 ? null : findPeerByTag(this.store, k, v6, tag)
-    if (sameTag !== null && isOldEndpointOfClient(family, sameTag.peerSlot, words[at]!, words, hash + 6))
+    if (sameTag !== null && isOldEndpointOfClient(family, sameTag.peerSlot, words, at))
       this.removeLeavingPeer(k, v6, sameTag.seeder, sameTag.peerSlot)
   }
 
@@ -407,31 +361,31 @@ export class TableWriter {
    * that, because a peer lives for at least two intervals.
    */
   refreshPeerTimestamp(word: number): void {
-    const family = (word & REFRESH_IPV6_FLAG) !== 0 ? this.store.peers6 : this.store.peers4
+    const family = this.store.peersOf((word & REFRESH_IPV6_FLAG) !== 0)
     const unit = peerSlotOfRefresh(family, word)
-    if (unit >= family.pageAllocator.pageHighWaterMark * 64 || encodePeerRefresh(family, unit) !== word) {
+    if (
+      unit >= family.pageAllocator.pageHighWaterMark * UNITS_PER_PAGE ||
+      encodePeerRefresh(family, unit) !== word
+    ) {
       this.store.incrementCounter('stale_refreshes')
       return
     }
-    family.copyBeforeWrite(unit, 1)
-    family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey] =
-      this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]!
+    family.setTimeBucket(unit, this.store.currentTimeBucket)
     this.store.incrementCounter('refreshes')
   }
 
   /** Removes a peer. The caller must hold the swarm's seqlock. */
   removePeer(k: number, v6: boolean, seeder: boolean, unit: number): void {
-    const family = v6 ? this.store.peers6 : this.store.peers4
-    const tag = identityTagOf(family, unit)
-    if (tag !== 0) unregisterIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))
-    const set = v6 ? this.store.extensionRecords : this.store.torrentRecords
-    family.removeUnit(set, this.peerSetOffset(v6 ? this.store.extensionOffsetOf(k) : k, v6, seeder), unit)
-    if (this.isSwarmEmpty(k)) this.recordSwarmEmptySince(k)
+    this.removeFromSet(k, v6, seeder, unit)
+    this.noteIfEmpty(k)
   }
 
-  peerSetOffset(base: number, v6: boolean, seeder: boolean): number {
-    if (v6) return base + (seeder ? EXT_IPV6_SEEDER_SET_OFFSET : EXT_IPV6_LEECHER_SET_OFFSET)
-    return base + (seeder ? IPV4_SEEDER_SET_OFFSET : IPV4_LEECHER_SET_OFFSET)
+  private removeFromSet(k: number, v6: boolean, seeder: boolean, unit: number): void {
+    const s = this.store
+    const family = s.peersOf(v6)
+    const tag = family.identityTagOf(unit)
+    if (tag !== 0) unregisterIdentityTag(s, k, v6, tag, seeder, family.hashStoredKey(unit))
+    family.removeUnit(s.setsOf(v6), setOf(s.pairOffsetOf(k, v6), seeder), unit)
   }
 
   /**
@@ -439,59 +393,42 @@ export class TableWriter {
    * that pool.
    */
   private loadLookupKey(words: Int32Array, at: number): PeerSetPool {
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const family = v6 ? this.store.peers6 : this.store.peers4
-    const n = v6 ? 4 : 1
-    for (let i = 0; i < n; i++) {
-      family.lookupKey[2 * i] = words[at + 1 + i]!
-      family.lookupKey[2 * i + 1] = words[at + 1 + i]! >>> 16
-    }
-    family.lookupKey[2 * n] = words[at]! >>> 16
+    const family = this.store.peersOf(hasIpv6(words[at]!))
+    family.setLookupEndpoint(words, at + CHANGE_ADDRESS_OFFSET, change.networkPortOf(words[at]!))
     return family
   }
 
-  /** Creates an empty torrent and returns its offset, or -1 if the table is full. */
-  createTorrent(words: Int32Array, hash: number): number {
+  /** Creates an empty torrent with the info_hash at words[at]. Returns its offset, or -1 if none is free. */
+  createTorrent(words: Int32Array, at: number): number {
     const s = this.store
-    const c = s.controlWords
-    let number = c[CTRL_TORRENT_FREE_LIST_OFFSET]! - 1
-    if (number >= 0)
-      c[CTRL_TORRENT_FREE_LIST_OFFSET] =
-        s.torrentRecords[number * TORRENT_RECORD_WORDS + TORRENT_NEXT_FREE_OFFSET]!
-    else {
-      number = c[CTRL_TORRENT_HIGH_WATER_OFFSET]!
-      if (number >= s.limits.torrents) return -1
-      c[CTRL_TORRENT_HIGH_WATER_OFFSET] = number + 1
-    }
-    const k = number * TORRENT_RECORD_WORDS
-    invariant(s.torrentRecords[k + TORRENT_IN_USE_OFFSET] === 0, 'a new torrent gets a free record', k)
+    const { control } = s
+    if (control.firstFreeTorrent === 0 && control.torrentHighWater >= s.limits.torrents) return -1
+    const link = control.firstFreeTorrent || ++control.torrentHighWater
+    const k = (link - 1) * TORRENT.wordCount
+    invariant(!s.torrentAt(k).isInUse, 'a new torrent gets a free record', k)
     this.beginSwarmWrite(k)
-    for (let i = 0; i < 5; i++) s.torrentRecords[k + i] = words[hash + i]!
-    for (let i = TORRENT_DOWNLOAD_COUNT_OFFSET; i < TORRENT_RECORD_WORDS; i++) s.torrentRecords[k + i] = 0
-    s.torrentRecords[k + TORRENT_IN_USE_OFFSET] = 1
-    c[CTRL_TORRENT_COUNT_OFFSET]!++
+    const torrent = s.editTorrent(k)
+    control.firstFreeTorrent = torrent.nextFree
+    torrent.nextFree = 0
+    copyWords(words, at, s.torrentRecords, k, INFO_HASH_WORDS)
+    torrent.isInUse = true
+    control.torrentCount++
     this.endSwarmWrite(k)
-    addTorrentToIndex(s, number + 1)
+    addTorrentToIndex(s, link)
     return k
   }
 
   isSwarmEmpty(k: number): boolean {
-    const T = this.store.torrentRecords
-    const e = this.store.extensionOffsetOf(k)
-    const v4 =
-      peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + peerSetSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
-    if (v4 > 0 || e < 0) return v4 === 0
-    const E = this.store.extensionRecords
-    return (
-      peerSetSizeOf(E[e + EXT_IPV6_LEECHER_SET_OFFSET + 1]!) +
-        peerSetSizeOf(E[e + EXT_IPV6_SEEDER_SET_OFFSET + 1]!) ===
-        0 && !hasWebPeers(this.store, e)
-    )
+    const s = this.store
+    return s.storedPeerCountOf(k, false) === 0 && s.storedPeerCountOf(k, true) === 0 && !hasWebPeers(s, k)
   }
 
-  recordSwarmEmptySince(k: number): void {
-    this.store.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET] =
-      this.store.controlWords[CTRL_TIME_BUCKET_OFFSET]! | 0x10000
+  /** If the swarm has no peers, records that its last one left `ageBuckets` ago. */
+  noteIfEmpty(k: number, ageBuckets = 0): void {
+    if (!this.isSwarmEmpty(k)) return
+    const torrent = this.store.editTorrent(k)
+    torrent.emptySince = this.store.currentTimeBucket - ageBuckets
+    torrent.isEmpty = true
   }
 
   /**
@@ -500,68 +437,57 @@ export class TableWriter {
    */
   dropTorrentIfUnused(k: number): void {
     const s = this.store
-    const since = s.torrentRecords[k + TORRENT_EMPTY_SINCE_OFFSET]!
-    if (since === 0) return
-    const age = (s.controlWords[CTRL_TIME_BUCKET_OFFSET]! - since) & 0xffff
-    const kept =
-      s.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]! > 0 ||
-      s.torrentRecords[k + TORRENT_METADATA_LINK_OFFSET] !== 0
-    if (kept && age * TIME_BUCKET_MS < EMPTY_TORRENT_TTL_MS && !this.isTorrentDenied(k)) return
+    if (!s.isMarkedEmpty(k)) return
+    const torrent = s.torrentAt(k)
+    const isKept = torrent.downloadCount > 0 || torrent.publicationLink !== 0
+    const emptyMs = s.bucketsSince(torrent.emptySince) * TIME_BUCKET_MS
+    if (isKept && emptyMs < EMPTY_TORRENT_TTL_MS && isTorrentAllowed(s, s.torrentRecords, k)) return
     this.dropTorrent(k)
   }
 
   /** Removes a torrent and frees everything that it holds. */
   dropTorrent(k: number): void {
     const s = this.store
-    invariant(s.torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1, 'a torrent is dropped once', k)
+    const link = k / TORRENT.wordCount + 1
+    invariant(s.torrentAt(k).isInUse, 'a torrent is dropped once', k)
     this.beginSwarmWrite(k)
-    removeTorrentFromIndex(s, k / TORRENT_RECORD_WORDS + 1)
+    removeTorrentFromIndex(s, link)
+    s.peers4.clearPair(s.torrentRecords, s.pairOffsetOf(k, false))
     const e = s.extensionOffsetOf(k)
-    for (const at of [IPV4_LEECHER_SET_OFFSET, IPV4_SEEDER_SET_OFFSET])
-      s.peers4.clearSet(s.torrentRecords, k + at)
     if (e >= 0) {
-      for (const at of [EXT_IPV6_LEECHER_SET_OFFSET, EXT_IPV6_SEEDER_SET_OFFSET])
-        s.peers6.clearSet(s.extensionRecords, e + at)
+      s.peers6.clearPair(s.extensionRecords, s.pairOffsetOf(k, true))
       clearWebPeers(s, e)
-      s.identityTags.clearSet(s.extensionRecords, e + EXT_TAG_INDEX_OFFSET)
-      s.extensionRecords[e + EXT_NEXT_FREE_OFFSET] = s.controlWords[CTRL_EXTENSION_FREE_LIST_OFFSET]!
-      s.controlWords[CTRL_EXTENSION_FREE_LIST_OFFSET] = e / TORRENT_RECORD_WORDS + 1
+      dropTagIndex(s, k)
+      s.extensions.free(s.editExtension(e))
     }
     freePublication(s, k)
-    s.torrentRecords.fill(0, k, k + TORRENT_SEQLOCK_OFFSET)
-    s.torrentRecords.fill(0, k + TORRENT_DOWNLOAD_COUNT_OFFSET, k + TORRENT_RECORD_WORDS)
-    s.torrentRecords[k + TORRENT_NEXT_FREE_OFFSET] = s.controlWords[CTRL_TORRENT_FREE_LIST_OFFSET]!
-    s.controlWords[CTRL_TORRENT_FREE_LIST_OFFSET] = k / TORRENT_RECORD_WORDS + 1
-    s.controlWords[CTRL_TORRENT_COUNT_OFFSET]!--
+    s.torrentRecords.fill(0, k, k + SEQLOCK).fill(0, k + SEQLOCK + 1, k + TORRENT.wordCount)
+    s.editTorrent(k).nextFree = s.control.firstFreeTorrent
+    s.control.firstFreeTorrent = link
+    s.control.torrentCount--
     this.endSwarmWrite(k)
-  }
-
-  private isTorrentDenied(k: number): boolean {
-    return this.store.hasActiveAccessList && !isTorrentAllowed(this.store, this.store.torrentRecords, k)
   }
 
   /** Flags a swarm that has a non-public address, so that responses to public clients filter its peers. */
   private flagSwarmIfPrivateAddress(k: number, words: Int32Array, at: number): void {
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const kind = v6
-      ? classifyIpv6Address(words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!)
-      : classifyIpv4Address(words[at + 1]!)
-    if (kind !== PUBLIC_ADDRESS) this.store.torrentRecords[k + TORRENT_FLAGS_OFFSET]! |= HAS_PRIVATE_IP_FLAG
+    if (classifyAddress(words, at + CHANGE_ADDRESS_OFFSET, hasIpv6(words[at]!)) !== PUBLIC_ADDRESS)
+      this.store.editTorrent(k).hasPrivatePeer = true
   }
 
   /** Takes the swarm's seqlock for writing. Readers discard what they read until `endSwarmWrite`. */
   beginSwarmWrite(k: number): void {
     const s = this.store
-    s.regions.torrents.copyBeforeWrite(k, TORRENT_RECORD_WORDS)
+    // The pools write the peer sets of both records without a view.
+    s.editTorrent(k)
     const e = s.extensionOffsetOf(k)
-    if (e >= 0) s.copyExtensionBeforeWrite(e)
+    if (e >= 0) s.editExtension(e)
     s.saveSwarmCountsBeforeWrite(k)
-    if (s.buffers.hasStrongMemoryOrder) Atomics.add(s.torrentRecords, k + TORRENT_SEQLOCK_OFFSET, 1)
-    else acquireSpinLock(s.torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
+    if (s.buffers.hasStrongMemoryOrder) Atomics.add(s.torrentRecords, k + SEQLOCK, 1)
+    else acquireSpinLock(s.torrentRecords, k + SEQLOCK)
   }
 
   endSwarmWrite(k: number): void {
     const T = this.store.torrentRecords
-    Atomics.store(T, k + TORRENT_SEQLOCK_OFFSET, (T[k + TORRENT_SEQLOCK_OFFSET]! + 1) & 0x3fffffff)
+    Atomics.store(T, k + SEQLOCK, (T[k + SEQLOCK]! + 1) & SEQLOCK_MASK)
   }
 }

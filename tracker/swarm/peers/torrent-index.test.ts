@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../fixtures/bootstrap.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { CTRL_INDEX_LOG2_SIZE_OFFSET, tableLimitsForMemory } from '../table/layout.ts'
+import { tableLimitsForMemory } from '../table/layout.ts'
 import { retiredIndexMemory } from './torrent-index.ts'
 
 test('the memory of earlier, smaller torrent indexes stays zero, also during a resize', () => {
@@ -15,7 +15,7 @@ test('the memory of earlier, smaller torrent indexes stays zero, also during a r
     if (n % 7 === 0) apply.tableWriter.dropTorrent(k)
     assert.ok(retiredIndexMemory(store).every((entry) => entry === 0))
   }
-  assert.equal(retiredIndexMemory(store).length, 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!)
+  assert.equal(retiredIndexMemory(store).length, 2 ** store.control.indexLog2Size)
 })
 
 test('restoring a snapshot does not write to the memory of earlier, smaller torrent indexes', (t) => {

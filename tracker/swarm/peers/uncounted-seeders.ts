@@ -6,28 +6,20 @@
 // A seeder's `left` is always 0, so the mark is a stored `left` of 1. It thus passes through snapshots,
 // backups and migrations with the peer details. A table without details has no marks.
 
-import { PEER_DETAIL_WORDS } from '../table/change.ts'
+import { PEER_DETAILS } from '../records/torrent.ts'
 import type { PeerSetPool } from '../table/family.ts'
 
 /** Offset of the low word of `left` in the peer details. */
-export const UNCOUNTED_MARK_OFFSET = 9
+export const UNCOUNTED_MARK_OFFSET = PEER_DETAILS.offsets.left + 1
 /** The number 1 in network byte order. */
 const UNCOUNTED_MARK = 1 << 24
 
 /** True if the stored seeder `unit` joined as a seeder, and has not announced `completed` since. */
 export function isUncountedSeeder(family: PeerSetPool, unit: number): boolean {
-  return (
-    hasMarks(family) &&
-    family.peerDetailWords[unit * PEER_DETAIL_WORDS + UNCOUNTED_MARK_OFFSET] === UNCOUNTED_MARK
-  )
+  return family.detailOf(unit, UNCOUNTED_MARK_OFFSET) === UNCOUNTED_MARK
 }
 
 /** Marks a seeder whose details have just been written. The next write of the details removes the mark. */
 export function markUncountedSeeder(family: PeerSetPool, unit: number): void {
-  if (hasMarks(family))
-    family.peerDetailWords[unit * PEER_DETAIL_WORDS + UNCOUNTED_MARK_OFFSET] = UNCOUNTED_MARK
-}
-
-function hasMarks(family: PeerSetPool): boolean {
-  return family.peerDetailWords.length > 0
+  family.setDetail(unit, UNCOUNTED_MARK_OFFSET, UNCOUNTED_MARK)
 }

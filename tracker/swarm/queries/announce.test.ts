@@ -23,12 +23,7 @@ import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
 import { TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
-import {
-  ANNOUNCE_NEEDS_COMMIT,
-  ANNOUNCE_NO_UPDATE,
-  ANNOUNCE_RENEWS_TIMESTAMP,
-  Announcer,
-} from './announce.ts'
+import { type AnnounceDecision, Announcer } from './announce.ts'
 
 const RECORD_WORDS = 24
 const INTERVAL_SECONDS = 120
@@ -86,7 +81,7 @@ class AnnounceHarness {
   /**
    * Announces and applies the result. Returns the table's decision and whether the model expects a change.
    */
-  announce(c: Client, event: number, details: boolean): readonly [number, boolean] {
+  announce(c: Client, event: number, details: boolean): readonly [AnnounceDecision, boolean] {
     const { changeRecord, announcer, model } = this
     changeRecord.fill(0)
     const kind = event === KIND_REMOVE_PEER ? KIND_REMOVE_PEER : KIND_PUT_PEER | event
@@ -112,17 +107,17 @@ class AnnounceHarness {
       INTERVAL_SECONDS,
     )
     const what = announcer.announce(changeRecord, 0, 50, 3, this.responsePeers, 0)
-    if (what === ANNOUNCE_RENEWS_TIMESTAMP) {
+    if (what === 'refresh') {
       this.applyBatchEntry((writer) => writer.addRefreshes(0, Int32Array.of(announcer.encodedPeerRefresh), 1))
       model.refreshPeer(SWARM_NAME, name)
-    } else if (what === ANNOUNCE_NEEDS_COMMIT) {
+    } else if (what === 'needs commit') {
       this.applyBatchEntry((writer) => writer.addChanges(0, { words: changeRecord, at: () => 0 }, 0, 1))
       if (event === KIND_REMOVE_PEER) model.removePeer(SWARM_NAME, name, c.v6, c.identityTag, peerId)
       else
         model.putPeer(SWARM_NAME, name, c.v6, c.seeder, c.identityTag, event === COMPLETED_EVENT_FLAG, peerId)
       const swarm = model.swarms.get(SWARM_NAME)
       if (swarm?.peers.size === 0 && swarm.completed === 0) model.swarms.delete(SWARM_NAME)
-    } else assert.equal(what, ANNOUNCE_NO_UPDATE)
+    } else assert.equal(what, 'no update')
     return [what, expectsChange]
   }
 
@@ -185,10 +180,10 @@ test('random announces need a Raft commit exactly when the reference model says 
       const event = r.pick(WEIGHTED_ANNOUNCE_EVENTS)
       const [what, expectsChange] = world.announce(c, event, details)
       const where = `seed ${seed} step ${step}`
-      assert.equal(what === ANNOUNCE_NEEDS_COMMIT, expectsChange, where)
+      assert.equal(what === 'needs commit', expectsChange, where)
       assert.deepEqual(world.readSwarmCounts(), world.modelCounts(), where)
-      if (what === ANNOUNCE_NEEDS_COMMIT) seen.changes++
-      else if (what === ANNOUNCE_RENEWS_TIMESTAMP) seen.refreshes++
+      if (what === 'needs commit') seen.changes++
+      else if (what === 'refresh') seen.refreshes++
       else seen.none++
     }
   }

@@ -4,67 +4,61 @@
 // only if the swarm's sequence number was even and did not change.
 //
 // A leave is a change even if its torrent is denied, because this replica's access lists can be behind too.
-//
-// Throughout, `k` is the offset of the torrent's record, and `e` that of its extension record, which has the
-// IPv6 peer sets. Each is negative if there is no such record.
 
 import { AccountFinder } from '../accounting/account-finder.ts'
 import { reportsBytes } from '../accounting/announce.ts'
 import { peekCredential } from '../credentials/credentials.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
-import { identityTagOf } from '../peers/dual-stack.ts'
 import { hasPeerId } from '../peers/identity.ts'
+import * as records from '../records/torrent.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
+import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
-import { peerSetSizeOf } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
+import * as peerSet from '../table/peer-set.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
-import { PeerSelector } from './peer-selection.ts'
+import { PeerSelector, unitOfHandle } from './peer-selection.ts'
 
 const {
   hasAnnounceEvent,
-  IPV6_FLAG,
-  CHANGE_KIND_MASK,
-  KIND_REMOVE_PEER,
-  SEEDER_FLAG,
+  hasIpv6,
+  isLeave,
+  isSeeder,
+  CHANGE_ADDRESS_OFFSET,
   HAS_PASSKEY_FLAG,
   CHANGE_PEER_DETAILS_OFFSET,
   CHANGE_INFO_HASH_OFFSET,
   CHANGE_IDENTITY_TAG_OFFSET,
 } = change
-const { TIME_BUCKET_MS, CTRL_TIME_BUCKET_OFFSET, HAS_PRIVATE_IP_FLAG } = layout
-const { COMPLETED_BEFORE_WRITE_OFFSET, LEECHERS_BEFORE_WRITE_OFFSET, SEEDERS_BEFORE_WRITE_OFFSET } = layout
-const {
-  TORRENT_DOWNLOAD_COUNT_OFFSET,
-  TORRENT_FLAGS_OFFSET,
-  IPV4_LEECHER_SET_OFFSET,
-  IPV4_SEEDER_SET_OFFSET,
-  TORRENT_SEQLOCK_OFFSET,
-} = layout
+const { TIME_BUCKET_MS } = layout
+const { setOf } = peerSet
+const { IPV4_ENDPOINT_UINT16S, IPV6_ENDPOINT_UINT16S } = records
+const { seqlock: SEQLOCK, ipv4: IPV4_SETS } = records.TORRENT.offsets
 
-/** Result of classifying an announce: the swarm table needs no update. */
-export const ANNOUNCE_NO_UPDATE = 0
-/**
- * Result of classifying an announce: it only renews the peer's timestamp. The front end responds at once and
- * queues `encodedPeerRefresh` for the replica thread.
- */
-export const ANNOUNCE_RENEWS_TIMESTAMP = 1
-/**
- * Result of classifying an announce: the peer may be joining, changing its address, completing or leaving.
- * The change must be committed through Raft before the response.
- */
-export const ANNOUNCE_NEEDS_COMMIT = 2
-/**
- * The access lists forbid the announced info_hash. An announce with `event=stopped` never gets this result.
- */
-export const ANNOUNCE_DENIED = 3
-/**
- * Result of classifying an announce: concurrent writes to the swarm prevented a consistent read. Callers then
- * commit the announce as a change.
- */
-export const ANNOUNCE_READ_CONFLICT = 4
+/** Bit masks that select the address families of the peers in a response. */
+export const IPV4_PEERS = 1
+export const IPV6_PEERS = 2
 
+/** The result of classifying an announce. */
+export type AnnounceDecision =
+  /** The swarm table needs no update. */
+  | 'no update'
+  /** Only the peer's timestamp is renewed. The front end responds at once and queues `encodedPeerRefresh`. */
+  | 'refresh'
+  /**
+   * The peer may be joining, changing its address, completing or leaving. The response must wait for that.
+   */
+  | 'needs commit'
+  /** The access lists forbid the info_hash. An announce with `event=stopped` never gets this result. */
+  | 'denied'
+  /** Concurrent writes to the swarm prevented a consistent read. */
+  | 'read conflict'
+
+/**
+ * A refresh can be lost, so an announce is committed if its peer has been silent for this many maximum
+ * intervals. The peer expires after two.
+ */
+const MAX_INTERVALS_FOR_REFRESH = 1.5
 const MAX_SEQLOCK_READ_ATTEMPTS = 4
 /**
  * Maximum number of read attempts for a scrape. These attempts take far longer than a rebuild of the torrent
@@ -86,7 +80,7 @@ export class Announcer {
   isClientInSwarm = false
   /**
    * The encoded peer refresh to queue for the replica thread. Valid after `announce` has returned
-   * ANNOUNCE_RENEWS_TIMESTAMP.
+   * 'refresh'.
    */
   encodedPeerRefresh = 0
   /**
@@ -98,22 +92,20 @@ export class Announcer {
   declare private readonly accounts: AccountFinder
   declare protected readonly torrentRecords: Int32Array
   declare readonly selector: PeerSelector
-  declare protected readonly controlWords: Int32Array
 
   /** `seed` is any number. It seeds the random selection of peers. */
   constructor(store: Store, seed: number) {
     this.store = store
     this.accounts = new AccountFinder(store)
     this.torrentRecords = store.torrentRecords
-    this.controlWords = store.controlWords
     this.selector = new PeerSelector(seed)
   }
 
   /**
    * Classifies an announce and builds its response. `words[at..]` is a change record
    * (tracker/swarm/table/change.ts). Peers are written to `out` from 16-bit index `o`: `ipv4PeersWritten`
-   * entries of 3 elements, then `ipv6PeersWritten` entries of 9. `families` is 1 for IPv4, 2 for IPv6 and 3
-   * for both. The response is valid only if the result is ANNOUNCE_NO_UPDATE or ANNOUNCE_RENEWS_TIMESTAMP.
+   * entries of 3 elements, then `ipv6PeersWritten` entries of 9. `families` has IPV4_PEERS, IPV6_PEERS or
+   * both. The response is valid only if the result is 'no update' or 'refresh'.
    */
   announce(
     words: Int32Array,
@@ -123,26 +115,25 @@ export class Announcer {
     out: Uint16Array,
     o: number,
     handles: Int32Array | null = null,
-  ): number {
+  ): AnnounceDecision {
     const s = this.store
     const word0 = words[at]!
-    if ((word0 & CHANGE_KIND_MASK) !== KIND_REMOVE_PEER && this.isTorrentDenied(words, at))
-      return ANNOUNCE_DENIED
-    if (hasAnnounceEvent(word0)) return ANNOUNCE_NEEDS_COMMIT
+    if (!isLeave(word0) && this.isTorrentDenied(words, at)) return 'denied'
+    if (hasAnnounceEvent(word0)) return 'needs commit'
     if ((word0 & HAS_PASSKEY_FLAG) !== 0 && this.accounts.needsCommit(words, at + CHANGE_INFO_HASH_OFFSET))
-      return ANNOUNCE_NEEDS_COMMIT
+      return 'needs commit'
     this.selector.selectedPeerSlots = handles
     for (let attempts = 0; attempts < MAX_SEQLOCK_READ_ATTEMPTS; attempts++) {
       const k = s.findTorrentOffset(words, at + CHANGE_INFO_HASH_OFFSET, this.likelyTorrentOffset)
       if (k < 0) {
         this.clearResult()
-        return ANNOUNCE_NEEDS_COMMIT
+        return 'needs commit'
       }
       if (!this.beginSeqlockRead(k)) continue
       const decision = this.classifyAnnounce(k, words, at, want, families, out, o)
       if (this.validateSeqlockRead(k)) return decision
     }
-    return ANNOUNCE_READ_CONFLICT
+    return 'read conflict'
   }
 
   /**
@@ -152,7 +143,7 @@ export class Announcer {
    */
   needsCommitWithoutPort(words: Int32Array, at: number): boolean {
     const word0 = words[at]!
-    if ((word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return true
+    if (isLeave(word0)) return true
     if ((word0 & HAS_PASSKEY_FLAG) === 0) return false
     const hash = at + CHANGE_INFO_HASH_OFFSET
     return hasAnnounceEvent(word0) || reportsBytes(words, hash)
@@ -233,9 +224,9 @@ export class Announcer {
 
   private readCountsFromBeforeWrite(): void {
     const { countsBeforeWrite } = this.store
-    this.seeders = countsBeforeWrite[SEEDERS_BEFORE_WRITE_OFFSET]!
-    this.leechers = countsBeforeWrite[LEECHERS_BEFORE_WRITE_OFFSET]!
-    this.completed = countsBeforeWrite[COMPLETED_BEFORE_WRITE_OFFSET]!
+    this.seeders = countsBeforeWrite.seeders
+    this.leechers = countsBeforeWrite.leechers
+    this.completed = countsBeforeWrite.completed
   }
 
   /**
@@ -243,11 +234,9 @@ export class Announcer {
    * `handles` array. Returns false if the table stores no peer details.
    */
   copyPeerId(handle: number, to: Int32Array): boolean {
-    const family = handle < 0 ? this.store.peers6 : this.store.peers4
-    if (family.peerDetailWords.length === 0) return false
-    const unit = handle & 0x7fffffff
-    for (let i = 0; i < 5; i++) to[i] = family.peerDetailWords[unit * 12 + i]!
-    return true
+    const family = this.store.peersOf(handle < 0)
+    if (family.hasDetails) family.copyDetails(unitOfHandle(handle), to, 0, records.PEER_ID_WORDS)
+    return family.hasDetails
   }
 
   private clearResult(): void {
@@ -261,12 +250,12 @@ export class Announcer {
   protected readSwarmCounts(k: number): void {
     this.seeders = this.store.seederCountOf(k)
     this.leechers = this.store.leecherCountOf(k)
-    this.completed = this.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!
+    this.completed = this.store.downloadCountOf(k)
   }
 
   private beginSeqlockRead(k: number): boolean {
     if (!this.store.buffers.hasStrongMemoryOrder) {
-      acquireSpinLock(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
+      acquireSpinLock(this.torrentRecords, k + SEQLOCK)
       return true
     }
     return (this.store.lastLookupSeqlockValue & 1) === 0
@@ -274,11 +263,11 @@ export class Announcer {
 
   private validateSeqlockRead(k: number): boolean {
     if (!this.store.buffers.hasStrongMemoryOrder) {
-      const now = Atomics.load(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
-      Atomics.store(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET, now - 1)
+      const now = Atomics.load(this.torrentRecords, k + SEQLOCK)
+      Atomics.store(this.torrentRecords, k + SEQLOCK, now - 1)
       return now - 1 === this.store.lastLookupSeqlockValue
     }
-    return Atomics.load(this.torrentRecords, k + TORRENT_SEQLOCK_OFFSET) === this.store.lastLookupSeqlockValue
+    return Atomics.load(this.torrentRecords, k + SEQLOCK) === this.store.lastLookupSeqlockValue
   }
 
   /**
@@ -289,45 +278,21 @@ export class Announcer {
   protected hasSeederStateChanged = false
 
   protected locateClientInSwarm(k: number, words: Int32Array, at: number): void {
+    const seeder = isSeeder(words[at]!)
+    const unit = this.findClient(k, words, at, seeder)
+    this.clientPeerSlot = unit >= 0 ? unit : this.findClient(k, words, at, !seeder)
+    this.hasSeederStateChanged = this.clientPeerSlot !== unit
+  }
+
+  /** Returns the client's position if it is among the swarm's seeders or leechers, and otherwise -1. */
+  protected findClient(k: number, words: Int32Array, at: number, seeder: boolean): number {
     const s = this.store
-    const word0 = words[at]!
-    const seeder = (word0 & SEEDER_FLAG) !== 0
-    this.hasSeederStateChanged = false
-    this.clientPeerSlot = -1
-    if ((word0 & IPV6_FLAG) === 0) {
-      const f = s.peers4
-      const address = words[at + 1]!
-      const port = word0 >>> 16
-      this.clientPeerSlot = f.findIpv4Peer(
-        this.torrentRecords,
-        k + (seeder ? IPV4_SEEDER_SET_OFFSET : IPV4_LEECHER_SET_OFFSET),
-        address,
-        port,
-      )
-      if (this.clientPeerSlot < 0) {
-        this.clientPeerSlot = f.findIpv4Peer(
-          this.torrentRecords,
-          k + (seeder ? IPV4_LEECHER_SET_OFFSET : IPV4_SEEDER_SET_OFFSET),
-          address,
-          port,
-        )
-        this.hasSeederStateChanged = this.clientPeerSlot >= 0
-      }
-      return
-    }
-    const e = s.extensionOffsetOf(k)
-    if (e < 0) return
-    const f = s.peers6
-    for (let i = 0; i < 4; i++) {
-      f.lookupKey[2 * i] = words[at + 1 + i]!
-      f.lookupKey[2 * i + 1] = words[at + 1 + i]! >>> 16
-    }
-    f.lookupKey[8] = word0 >>> 16
-    this.clientPeerSlot = f.findByLookupKey(s.extensionRecords, e + (seeder ? 2 : 0))
-    if (this.clientPeerSlot < 0) {
-      this.clientPeerSlot = f.findByLookupKey(s.extensionRecords, e + (seeder ? 0 : 2))
-      this.hasSeederStateChanged = this.clientPeerSlot >= 0
-    }
+    const address = at + CHANGE_ADDRESS_OFFSET
+    const port = change.networkPortOf(words[at]!)
+    if (!hasIpv6(words[at]!))
+      return s.peers4.findIpv4Peer(this.torrentRecords, setOf(k + IPV4_SETS, seeder), words[address]!, port)
+    s.peers6.setLookupEndpoint(words, address, port)
+    return s.findPeer(k, true, seeder)
   }
 
   protected classifyAnnounce(
@@ -338,30 +303,23 @@ export class Announcer {
     families: number,
     out: Uint16Array,
     o: number,
-  ): number {
+  ): AnnounceDecision {
     this.locateClientInSwarm(k, words, at)
-    if (this.clientPeerSlot < 0 || this.hasSeederStateChanged) return ANNOUNCE_NEEDS_COMMIT
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const family = v6 ? this.store.peers6 : this.store.peers4
-    const tag = identityTagOf(family, this.clientPeerSlot)
+    if (this.clientPeerSlot < 0 || this.hasSeederStateChanged) return 'needs commit'
+    const s = this.store
+    const family = s.peersOf(hasIpv6(words[at]!))
+    const tag = family.identityTagOf(this.clientPeerSlot)
     // aria2 sends a new key with every announce, whereas a new client sends `started`. Keep the tag.
     if (
       tag !== words[at + CHANGE_IDENTITY_TAG_OFFSET] &&
       (tag === 0 || !hasPeerId(family, this.clientPeerSlot, words, at + CHANGE_PEER_DETAILS_OFFSET))
     )
-      return ANNOUNCE_NEEDS_COMMIT
-    const stamp = family.unitUint16s[this.clientPeerSlot * family.uint16sPerUnit + family.uint16sPerKey]!
-    const age = (this.controlWords[CTRL_TIME_BUCKET_OFFSET]! - stamp) & 0xffff
-    let decision = ANNOUNCE_NO_UPDATE
-    if (age !== 0) {
-      // An asynchronous timestamp refresh can be lost, so commit the announce through Raft if the peer is in
-      // the last quarter of its lifetime. The lifetime is twice the maximum interval, which is in seconds.
-      if (age * TIME_BUCKET_MS > this.store.control.intervalMaxSeconds * 1500) return ANNOUNCE_NEEDS_COMMIT
-      decision = ANNOUNCE_RENEWS_TIMESTAMP
-      this.encodedPeerRefresh = encodePeerRefresh(family, this.clientPeerSlot)
-    }
+      return 'needs commit'
+    const ageMs = s.bucketsSince(family.timeBucketOf(this.clientPeerSlot)) * TIME_BUCKET_MS
+    if (ageMs > MAX_INTERVALS_FOR_REFRESH * 1000 * s.control.intervalMaxSeconds) return 'needs commit'
+    if (ageMs !== 0) this.encodedPeerRefresh = encodePeerRefresh(family, this.clientPeerSlot)
     this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
-    return decision
+    return ageMs === 0 ? 'no update' : 'refresh'
   }
 
   /** Writes the counts and the peers of one or both address families. */
@@ -377,32 +335,30 @@ export class Announcer {
     this.readSwarmCounts(k)
     this.ipv4PeersWritten = 0
     this.ipv6PeersWritten = 0
-    if (want <= 0 || (words[at]! & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return
+    if (want <= 0 || isLeave(words[at]!)) return
     const s = this.store
     const w = this.selector
-    const v6 = (words[at]! & IPV6_FLAG) !== 0
-    const e = families === 1 ? -1 : s.extensionOffsetOf(k)
-    w.isClientSeeder = (words[at]! & SEEDER_FLAG) !== 0
-    w.hidesPrivateIps =
-      (this.torrentRecords[k + TORRENT_FLAGS_OFFSET]! & HAS_PRIVATE_IP_FLAG) !== 0 &&
-      this.shouldHidePrivateIps(words, at)
+    const v6 = hasIpv6(words[at]!)
+    const ipv6Sets = (families & IPV6_PEERS) === 0 ? -1 : s.pairOffsetOf(k, true)
+    w.isClientSeeder = isSeeder(words[at]!)
+    w.hidesPrivateIps = s.hasPrivatePeer(k) && this.shouldHidePrivateIps(words, at)
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0
     w.excludedPasskey = this.excludedPasskeyOf(words, at)
     let d = o
-    if ((families & 1) !== 0) {
+    if ((families & IPV4_PEERS) !== 0) {
       w.clientPeerSlot = v6 ? -1 : this.clientPeerSlot
       w.excludedIdentityTag = v6 ? this.clientIdentityTag(words, at) : 0
-      const max4 = e < 0 ? want : this.mixedIpv4Count(k, e, want)
-      d = w.writeRandomPeers(s.peers4, this.torrentRecords, k + IPV4_LEECHER_SET_OFFSET, max4, out, d)
-      this.ipv4PeersWritten = ((d - o) / 3) | 0
+      const max4 = ipv6Sets < 0 ? want : this.mixedIpv4Count(k, want)
+      d = w.writeRandomPeers(s.peers4, this.torrentRecords, k + IPV4_SETS, max4, out, d)
+      this.ipv4PeersWritten = ((d - o) / IPV4_ENDPOINT_UINT16S) | 0
     }
-    if (e >= 0) {
+    if (ipv6Sets >= 0) {
       const from = d
       w.clientPeerSlot = v6 ? this.clientPeerSlot : -1
       w.excludedIdentityTag = v6 ? 0 : this.clientIdentityTag(words, at)
-      d = w.writeRandomPeers(s.peers6, s.extensionRecords, e, want - this.ipv4PeersWritten, out, d)
-      this.ipv6PeersWritten = ((d - from) / 9) | 0
+      d = w.writeRandomPeers(s.peers6, s.extensionRecords, ipv6Sets, want - this.ipv4PeersWritten, out, d)
+      this.ipv6PeersWritten = ((d - from) / IPV6_ENDPOINT_UINT16S) | 0
     }
   }
 
@@ -411,9 +367,9 @@ export class Announcer {
    * with.
    */
   private clientIdentityTag(words: Int32Array, at: number): number {
-    const family = (words[at]! & IPV6_FLAG) !== 0 ? this.store.peers6 : this.store.peers4
+    const family = this.store.peersOf(hasIpv6(words[at]!))
     return (
-      (this.clientPeerSlot < 0 ? 0 : identityTagOf(family, this.clientPeerSlot)) ||
+      (this.clientPeerSlot < 0 ? 0 : family.identityTagOf(this.clientPeerSlot)) ||
       words[at + CHANGE_IDENTITY_TAG_OFFSET]!
     )
   }
@@ -427,12 +383,9 @@ export class Announcer {
   }
 
   /** Returns how many IPv4 peers to include in a response with both families. */
-  private mixedIpv4Count(k: number, e: number, want: number): number {
-    const T = this.torrentRecords
-    const E = this.store.extensionRecords
-    const n4 =
-      peerSetSizeOf(T[k + IPV4_LEECHER_SET_OFFSET + 1]!) + peerSetSizeOf(T[k + IPV4_SEEDER_SET_OFFSET + 1]!)
-    const n6 = peerSetSizeOf(E[e + 1]!) + peerSetSizeOf(E[e + 3]!)
+  private mixedIpv4Count(k: number, want: number): number {
+    const n4 = this.store.storedPeerCountOf(k, false)
+    const n6 = this.store.storedPeerCountOf(k, true)
     if (n4 + n6 <= want) return want
     return Math.max(want - n6, Math.ceil((want * n4) / (n4 + n6)))
   }
@@ -440,10 +393,6 @@ export class Announcer {
   /** True if private peers must be hidden from this client because its address is public. */
   private shouldHidePrivateIps(words: Int32Array, at: number): boolean {
     if (this.store.control.allowPrivate !== 'auto') return false
-    const kind =
-      (words[at]! & IPV6_FLAG) === 0
-        ? classifyIpv4Address(words[at + 1]!)
-        : classifyIpv6Address(words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!)
-    return kind === PUBLIC_ADDRESS
+    return classifyAddress(words, at + CHANGE_ADDRESS_OFFSET, hasIpv6(words[at]!)) === PUBLIC_ADDRESS
   }
 }

@@ -3,21 +3,28 @@
 // proportion. The table may change during the read, so every loop is bounded, and the caller discards the
 // result if the swarm's sequence number has changed.
 
-import { identityTagOf } from '../peers/dual-stack.ts'
 import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
-import { classifyIpv4Address, classifyIpv6Address, PUBLIC_ADDRESS } from '../table/address.ts'
-import { PEER_DETAIL_WORDS } from '../table/change.ts'
+import { IPV4_ENDPOINT_UINT16S, IPV4_PEER } from '../records/torrent.ts'
+import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import type { PeerSetPool } from '../table/family.ts'
-import * as sets from '../table/family.ts'
 import * as layout from '../table/layout.ts'
-import * as pages from '../table/pages.ts'
+import * as peerSet from '../table/peer-set.ts'
 
-const { peerSetLayoutOf, peerSetSizeOf, directorySlotOf } = sets
+const { depthOfSet, directorySlotOf, rootOfSet, setOf, sizeOfSet } = peerSet
 const { UNITS_PER_PAGE } = layout
-const { WHOLE_PAGE_SIZE_CLASS } = pages
+const IPV4_PEER_WORDS = IPV4_PEER.wordCount
+const IPV4_PEER_BYTES = 4 * IPV4_PEER_WORDS
+const IPV4_PORT_BYTE = 4 * IPV4_PEER.offsets.port
+const IPV4_ENDPOINT_BYTES = 2 * IPV4_ENDPOINT_UINT16S
+/** The handle of a selected peer is its unit. That of an IPv6 peer also has this bit, so it is negative. */
+const IPV6_HANDLE_FLAG = 1 << 31
 
 /** Maximum number of pages of a large seeder or leecher set that are visited for one response. */
 const MAX_PAGES_VISITED_PER_SET = 256
+
+export function unitOfHandle(handle: number): number {
+  return handle & ~IPV6_HANDLE_FLAG
+}
 
 export class PeerSelector {
   /**
@@ -38,7 +45,7 @@ export class PeerSelector {
   /** The peers of the passkey with this number are omitted. 0 omits none. */
   excludedPasskey = 0
   selectsBrowsers = false
-  /** If not null, receives the table position of each selected peer, for use with `Announcer.copyPeerId`. */
+  /** If not null, receives the handle of each selected peer, for use with `Announcer.copyPeerId`. */
   selectedPeerSlots: Int32Array | null = null
   selectedSlotCount = 0
   /**
@@ -70,14 +77,11 @@ export class PeerSelector {
     return r
   }
 
-  /**
-   * Writes up to `want` peers of one family to `out` and returns the new offset. The leecher set is at `at`
-   * and the seeder set at `at + 2`.
-   */
+  /** Writes up to `want` peers of the PEER_SETS at sets[pair] to `out` and returns the new offset. */
   writeRandomPeers(
     f: PeerSetPool,
-    set: Int32Array,
-    at: number,
+    sets: Int32Array,
+    pair: number,
     want: number,
     out: Uint16Array,
     o: number,
@@ -86,26 +90,25 @@ export class PeerSelector {
     this.predrawnRandom = 0
     const mine = this.clientPeerSlot < 0 ? 0 : 1
     const inLeechers = this.isClientSeeder === this.hasSeederStateChanged ? mine : 0
-    const ofLeechers = set[at + 1]!
-    const ofSeeders = set[at + 3]!
-    const l = peerSetSizeOf(ofLeechers) - inLeechers
-    const s = peerSetSizeOf(ofSeeders) - (mine - inLeechers)
+    const ofLeechers = setOf(pair, false)
+    const ofSeeders = setOf(pair, true)
+    const l = sizeOfSet(sets, ofLeechers) - inLeechers
+    const s = sizeOfSet(sets, ofSeeders) - (mine - inLeechers)
     // Round randomly, so that on average the response has the swarm's proportion of leechers to seeders.
     const share = this.isClientSeeder ? want : ((want * l) / (l + s || 1) + (random & 0xff) / 256) | 0
     const leechers = Math.min(l, Math.max(share, want - s))
     const seeders = Math.min(s, want - leechers)
     if (out !== this.peerOutput) this.setOutput(out)
     this.canBulkCopyPeers =
-      f.uint16sPerUnit === 6 &&
+      f.wordsPerUnit === IPV4_PEER_WORDS &&
       !this.hidesPrivateIps &&
       (this.excludedIdentityTag | this.excludedPasskey) === 0 &&
       this.selectedPeerSlots === null
     const starts = this.drawRandom()
     let d = o
     if (leechers > 0)
-      d = this.copyPeersFromRandomStart(f, set[at]!, ofLeechers, leechers, random, starts & 0xffff, d)
-    if (seeders > 0)
-      d = this.copyPeersFromRandomStart(f, set[at + 2]!, ofSeeders, seeders, random, starts >>> 16, d)
+      d = this.copyPeersFromRandomStart(f, sets, ofLeechers, leechers, random, starts & 0xffff, d)
+    if (seeders > 0) d = this.copyPeersFromRandomStart(f, sets, ofSeeders, seeders, random, starts >>> 16, d)
     return d
   }
 
@@ -120,16 +123,17 @@ export class PeerSelector {
    */
   private copyPeersFromRandomStart(
     f: PeerSetPool,
-    root: number,
-    word: number,
+    sets: Int32Array,
+    at: number,
     count: number,
     random: number,
     start: number,
     o: number,
   ): number {
-    if (peerSetLayoutOf(word) > WHOLE_PAGE_SIZE_CLASS)
-      return this.copyPeersFromHashPages(f, root, peerSetLayoutOf(word) - 32, count, random, start, o)
-    const n = Math.min(peerSetSizeOf(word), UNITS_PER_PAGE)
+    const root = rootOfSet(sets, at)
+    const depth = depthOfSet(sets, at)
+    if (depth >= 0) return this.copyPeersFromHashPages(f, root, depth, count, random, start, o)
+    const n = Math.min(sizeOfSet(sets, at), UNITS_PER_PAGE)
     const from = n <= count ? 0 : Math.imul(start, n) >> 16
     return this.canBulkCopyPeers
       ? this.bulkCopyIpv4Peers(f, root, n, from, count, o)
@@ -187,21 +191,30 @@ export class PeerSelector {
     const me = this.clientPeerSlot - first
     const mine = ((me - n) & ~me) >>> 31
     const taken = Math.min(count, n - mine)
-    const bytes = Math.imul(n, 12)
-    const end = Math.imul(first + n, 12)
+    const bytes = Math.imul(n, IPV4_PEER_BYTES)
+    const end = Math.imul(first + n, IPV4_PEER_BYTES)
     // A peer set that is being modified concurrently may appear to be out of bounds.
-    if (taken <= 0 || first < 0 || (first + n) * 3 > f.unitInt32s.length) return o
-    let q = Math.imul(first + start, 12)
+    if (taken <= 0 || first < 0 || (first + n) * IPV4_PEER_WORDS > f.unitInt32s.length) return o
+    let q = Math.imul(first + start, IPV4_PEER_BYTES)
     let d = o << 1
-    for (const last = (d + Math.imul(taken, 6) - 6) | 0; d < last; d = (d + 6) | 0) {
+    for (
+      const last = (d + Math.imul(taken - 1, IPV4_ENDPOINT_BYTES)) | 0;
+      d < last;
+      d = (d + IPV4_ENDPOINT_BYTES) | 0
+    ) {
       out.setBigInt64(d, units.getBigInt64(q, true), true)
       q = nextPeerOffsetWrapping(q, end, bytes)
     }
     copyIpv4Peer(units, q, out, d)
     const selfIndex = me - start + (n & ((me - start) >> 31))
     if (mine === 1 && selfIndex < taken)
-      copyIpv4Peer(units, nextPeerOffsetWrapping(q, end, bytes), out, (o << 1) + selfIndex * 6)
-    return (d >> 1) + 3
+      copyIpv4Peer(
+        units,
+        nextPeerOffsetWrapping(q, end, bytes),
+        out,
+        (o << 1) + selfIndex * IPV4_ENDPOINT_BYTES,
+      )
+    return (d + IPV4_ENDPOINT_BYTES) >> 1
   }
 
   /**
@@ -230,7 +243,8 @@ export class PeerSelector {
       d += keyLength
       left--
       if (this.selectedPeerSlots !== null)
-        this.selectedPeerSlots[this.selectedSlotCount++] = keyLength === 9 ? unit | (1 << 31) : unit
+        this.selectedPeerSlots[this.selectedSlotCount++] =
+          f.wordsPerUnit === IPV4_PEER_WORDS ? unit : unit | IPV6_HANDLE_FLAG
     }
     return d
   }
@@ -240,37 +254,27 @@ export class PeerSelector {
    * family, and those of an excluded passkey.
    */
   private shouldSkipPeer(f: PeerSetPool, unit: number): boolean {
-    if (this.excludedIdentityTag !== 0 && identityTagOf(f, unit) === this.excludedIdentityTag) return true
+    if (this.excludedIdentityTag !== 0 && f.identityTagOf(unit) === this.excludedIdentityTag) return true
     if (
       this.excludedPasskey !== 0 &&
-      f.peerDetailWords[unit * PEER_DETAIL_WORDS + passkeyDetailOffset(this.selectsBrowsers)] ===
-        this.excludedPasskey
+      f.detailOf(unit, passkeyDetailOffset(this.selectsBrowsers)) === this.excludedPasskey
     )
       return true
     if (!this.hidesPrivateIps) return false
-    const u = f.unitUint16s
-    const q = unit * f.uint16sPerUnit
-    if (f.uint16sPerKey === 3) return classifyIpv4Address(u[q]! | (u[q + 1]! << 16)) !== PUBLIC_ADDRESS
-    return (
-      classifyIpv6Address(
-        u[q]! | (u[q + 1]! << 16),
-        u[q + 2]! | (u[q + 3]! << 16),
-        u[q + 4]! | (u[q + 5]! << 16),
-        u[q + 6]! | (u[q + 7]! << 16),
-      ) !== PUBLIC_ADDRESS
-    )
+    const v6 = f.wordsPerUnit !== IPV4_PEER_WORDS
+    return classifyAddress(f.unitInt32s, unit * f.wordsPerUnit, v6) !== PUBLIC_ADDRESS
   }
 }
 
 /**
- * Returns the byte offset of the 12-byte IPv4 peer after the one at `q`. It wraps around in a range that is
+ * Returns the byte offset of the IPv4 peer after the one at `q`. It wraps around in a range that is
  * `bytes` long and ends at `end`.
  */
 function nextPeerOffsetWrapping(q: number, end: number, bytes: number): number {
-  return (q + 12 - (bytes & ((end - q - 13) >> 31))) | 0
+  return (q + IPV4_PEER_BYTES - (bytes & ((end - q - IPV4_PEER_BYTES - 1) >> 31))) | 0
 }
 
 function copyIpv4Peer(units: DataView, q: number, out: DataView, d: number): void {
   out.setInt32(d, units.getInt32(q, true), true)
-  out.setInt16(d + 4, units.getInt16(q + 4, true), true)
+  out.setInt16(d + IPV4_PORT_BYTE, units.getInt16(q + IPV4_PORT_BYTE, true), true)
 }

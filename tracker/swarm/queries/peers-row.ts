@@ -4,21 +4,25 @@
 import { AccountFinder } from '../accounting/account-finder.ts'
 import { hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
 import { findCredentialByNumber } from '../credentials/credentials.ts'
-import { identityTagOf } from '../peers/dual-stack.ts'
 import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
 import { UNCOUNTED_MARK_OFFSET } from '../peers/uncounted-seeders.ts'
 import { peerIdPrefixOf } from '../peers/web-peers.ts'
-import { PEER_DETAIL_WORDS } from '../table/change.ts'
-import { type PeerSetPool, peerSetSizeOf } from '../table/family.ts'
-import { EXT_WEB_LEECHER_SET_OFFSET, IPV4_LEECHER_SET_OFFSET } from '../table/layout.ts'
+import {
+  EXTENSION,
+  IPV4_ENDPOINT_UINT16S,
+  IPV6_ENDPOINT_UINT16S,
+  PEER_DETAILS,
+  TORRENT,
+} from '../records/torrent.ts'
+import type { PeerSetPool } from '../table/family.ts'
+import { setOf, sizeOfPair, sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
-import { PeerSelector } from './peer-selection.ts'
+import { PeerSelector, unitOfHandle } from './peer-selection.ts'
 import { SwarmRowReader } from './row.ts'
 
 /** Maximum number of peers read from a swarm. */
 const MAX_PEERS_READ_PER_SWARM = 1000
-/** Size of an IPv6 address and port, in 16-bit elements. */
-const IPV6_ENDPOINT_UINT16S = 9
+const PEER_DETAIL_WORDS = PEER_DETAILS.wordCount
 
 export type SwarmPeer = {
   readonly kind: 'v4' | 'v6' | 'web'
@@ -27,10 +31,7 @@ export type SwarmPeer = {
   readonly seeder: boolean
   /** The name of the peer's passkey, or '' if it has none or the cluster does not store peer details. */
   readonly passkeyName: string
-  /**
-   * The peer's peer_id, key and transfer totals, as the twelve words of a change record
-   * (tracker/swarm/table/change.ts). Null if the cluster does not store peer details.
-   */
+  /** The words of the peer's PEER_DETAILS, or null if the cluster does not store them. */
   readonly peerIdKeyAndTotals: Int32Array<ArrayBuffer> | null
 }
 
@@ -65,18 +66,18 @@ export class SwarmPeersReader extends SwarmRowReader {
     this.copiedPeerCount = 0
     this.omittedPeerCount = 0
     if (!super.copyTorrentFields(k)) return false
-    this.copyPeersFromSets(store.peers4, store.torrentRecords, k + IPV4_LEECHER_SET_OFFSET)
+    this.copyPeersFromSets(store.peers4, store.torrentRecords, k + TORRENT.offsets.ipv4)
     this.ipv4PeerCount = this.copiedPeerCount
     const e = store.extensionOffsetOf(k)
-    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensionRecords, e)
+    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensionRecords, e + EXTENSION.offsets.ipv6)
     this.ipv4AndIpv6PeerCount = this.copiedPeerCount
-    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensionRecords, e + EXT_WEB_LEECHER_SET_OFFSET)
+    if (e >= 0) this.copyPeersFromSets(store.peers6, store.extensionRecords, e + EXTENSION.offsets.web)
     return true
   }
 
   private copyPeersFromSets(family: PeerSetPool, set: Int32Array, at: number): void {
-    const leechers = peerSetSizeOf(set[at + 1]!)
-    const all = leechers + peerSetSizeOf(set[at + 3]!)
+    const leechers = sizeOfSet(set, setOf(at, false))
+    const all = sizeOfPair(set, at)
     const want = Math.min(all, MAX_PEERS_READ_PER_SWARM - this.copiedPeerCount)
     this.omittedPeerCount += all - want
     this.selector.selectedSlotCount = 0
@@ -88,17 +89,13 @@ export class SwarmPeersReader extends SwarmRowReader {
       for (let j = 0; j < size; j++)
         this.copiedEndpoints[this.copiedPeerCount * IPV6_ENDPOINT_UINT16S + j] = selectorOutput[i * size + j]!
       this.seederFlags[this.copiedPeerCount] = i < leechers ? 0 : 1
-      const unit = selectedPeerSlots[i]! & 0x7fffffff
+      const unit = unitOfHandle(selectedPeerSlots[i]!)
       if (size === IPV6_ENDPOINT_UINT16S)
         this.webPeerIdPrefixes[this.copiedPeerCount] = peerIdPrefixOf(family, unit)
-      this.identityTags[this.copiedPeerCount] = identityTagOf(family, unit)
-      const from = unit * PEER_DETAIL_WORDS
-      if (family.peerDetailWords.length === 0) continue
-      for (let j = 0; j < PEER_DETAIL_WORDS; j++)
-        this.peerIdKeyAndTotals[this.copiedPeerCount * PEER_DETAIL_WORDS + j] =
-          family.peerDetailWords[from + j]!
-      if (i >= leechers)
-        this.peerIdKeyAndTotals[this.copiedPeerCount * PEER_DETAIL_WORDS + UNCOUNTED_MARK_OFFSET] = 0
+      this.identityTags[this.copiedPeerCount] = family.identityTagOf(unit)
+      const details = this.copiedPeerCount * PEER_DETAIL_WORDS
+      family.copyDetails(unit, this.peerIdKeyAndTotals, details)
+      if (i >= leechers) this.peerIdKeyAndTotals[details + UNCOUNTED_MARK_OFFSET] = 0
     }
   }
 
@@ -107,12 +104,9 @@ export class SwarmPeersReader extends SwarmRowReader {
     const hasDetails = this.store.limits.details
     return Array.from({ length: this.copiedPeerCount }, (_, i) => {
       const kind = i < this.ipv4PeerCount ? 'v4' : i < this.ipv4AndIpv6PeerCount ? 'v6' : 'web'
-      const key = new Uint8Array(
-        this.copiedEndpoints.buffer.slice(
-          i * IPV6_ENDPOINT_UINT16S * 2,
-          i * IPV6_ENDPOINT_UINT16S * 2 + (kind === 'v4' ? 6 : 18),
-        ),
-      )
+      const start = i * IPV6_ENDPOINT_UINT16S
+      const length = kind === 'v4' ? IPV4_ENDPOINT_UINT16S : IPV6_ENDPOINT_UINT16S
+      const key = new Uint8Array(this.copiedEndpoints.buffer.slice(2 * start, 2 * (start + length)))
       const first = this.webPeerIdPrefixes[i]!
       const details = this.peerIdKeyAndTotals.slice(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS)
       const passkeyName = this.passkeyNameOf(details, kind === 'web' ? null : this.identityTags[i]!)

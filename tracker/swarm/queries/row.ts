@@ -1,29 +1,23 @@
 // Reads a torrent's counts and publication for listings, concurrently with the writer. A read is either
 // consistent or fails, and allocates nothing inside the seqlock.
 
-import {
-  TORRENT_DOWNLOAD_COUNT_OFFSET,
-  TORRENT_IN_USE_OFFSET,
-  TORRENT_RECORD_WORDS,
-  TORRENT_SEQLOCK_OFFSET,
-} from '../table/layout.ts'
-import { MAX_PUBLICATION_WORDS, readPublicationWords } from '../table/publications.ts'
+import { copyWords } from '../records/record.ts'
+import { INFO_HASH_WORDS, TORRENT } from '../records/torrent.ts'
+import { PublicationCopy } from '../table/publications.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
 
+const SEQLOCK = TORRENT.offsets.seqlock
 /** Maximum number of read attempts on a swarm that keeps changing. */
 const MAX_READ_ATTEMPTS = 64
 
 export class SwarmRowReader {
-  readonly infoHash = new Int32Array(5)
+  readonly infoHash = new Int32Array(INFO_HASH_WORDS)
   seeders = 0
   leechers = 0
   completed = 0
   isPublished = false
-  /**
-   * The torrent's published metadata, in the format of `readPublicationWords`. Valid if `isPublished` is
-   * true.
-   */
-  readonly publishedMetadataWords = new Int32Array(MAX_PUBLICATION_WORDS)
+  /** Valid if `isPublished` is true. */
+  readonly publication = new PublicationCopy()
   /** The swarm's sequence number at the read. The swarm is unchanged as long as it still has this number. */
   seqlockValueAtRead = 0
   /** True if the last read failed because the swarm kept changing. */
@@ -53,19 +47,19 @@ export class SwarmRowReader {
   tryReadTorrent(k: number): boolean {
     const { torrentRecords, buffers } = this.store
     this.lastReadHitConcurrentWrite = false
-    if (k < 0 || k + TORRENT_RECORD_WORDS > torrentRecords.length) return false
+    if (k < 0 || k + TORRENT.wordCount > torrentRecords.length) return false
     for (let attempts = 0; attempts < MAX_READ_ATTEMPTS; attempts++) {
       if (!buffers.hasStrongMemoryOrder) {
-        acquireSpinLock(torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
-        this.seqlockValueAtRead = Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET) - 1
+        acquireSpinLock(torrentRecords, k + SEQLOCK)
+        this.seqlockValueAtRead = Atomics.load(torrentRecords, k + SEQLOCK) - 1
         const exists = this.copyTorrentFields(k)
-        Atomics.store(torrentRecords, k + TORRENT_SEQLOCK_OFFSET, this.seqlockValueAtRead)
+        Atomics.store(torrentRecords, k + SEQLOCK, this.seqlockValueAtRead)
         return exists
       }
-      this.seqlockValueAtRead = Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET)
+      this.seqlockValueAtRead = Atomics.load(torrentRecords, k + SEQLOCK)
       if ((this.seqlockValueAtRead & 1) !== 0) continue
       const exists = this.copyTorrentFields(k)
-      if (Atomics.load(torrentRecords, k + TORRENT_SEQLOCK_OFFSET) === this.seqlockValueAtRead) return exists
+      if (Atomics.load(torrentRecords, k + SEQLOCK) === this.seqlockValueAtRead) return exists
     }
     this.lastReadHitConcurrentWrite = true
     return false
@@ -73,13 +67,12 @@ export class SwarmRowReader {
 
   protected copyTorrentFields(k: number): boolean {
     const { store, infoHash } = this
-    const T = store.torrentRecords
-    if (T[k + TORRENT_IN_USE_OFFSET] !== 1) return false
-    for (let i = 0; i < 5; i++) infoHash[i] = T[k + i]!
+    if (!store.torrentAt(k).isInUse) return false
+    copyWords(store.torrentRecords, k, infoHash, 0, INFO_HASH_WORDS)
     this.seeders = store.seederCountOf(k)
     this.leechers = store.leecherCountOf(k)
-    this.completed = T[k + TORRENT_DOWNLOAD_COUNT_OFFSET]! >>> 0
-    this.isPublished = readPublicationWords(store, k, this.publishedMetadataWords)
+    this.completed = store.downloadCountOf(k) >>> 0
+    this.isPublished = this.publication.load(store, k)
     return true
   }
 }

@@ -12,21 +12,26 @@ import {
   peerIdPrefixOf,
   webPeerSetOffset,
 } from '../peers/web-peers.ts'
+import { EXTENSION, IPV6_ENDPOINT_UINT16S } from '../records/torrent.ts'
 import {
+  CHANGE,
+  CHANGE_ADDRESS_OFFSET,
   CHANGE_IDENTITY_TAG_OFFSET,
   CHANGE_INFO_HASH_OFFSET,
-  CHANGE_KIND_MASK,
   CHANGE_PEER_DETAILS_OFFSET,
-  IPV6_FLAG,
+  isLeave,
+  isSeeder,
   type KIND_PUT_PEER,
-  KIND_REMOVE_PEER,
-  SEEDER_FLAG,
+  type KIND_REMOVE_PEER,
+  networkPortOf,
   WEBSOCKET_PEER_FLAG,
+  word0For,
 } from '../table/change.ts'
-import { peerSetSizeOf } from '../table/family.ts'
-import { CTRL_TIME_BUCKET_OFFSET, EXT_WEB_LEECHER_SET_OFFSET, TIME_BUCKET_MS } from '../table/layout.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
+import { sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
-import { ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from './announce.ts'
+import { type AnnounceDecision, Announcer } from './announce.ts'
+import { unitOfHandle } from './peer-selection.ts'
 
 /** Maximum number of peers that are selected to receive the WebRTC offers of one announce. */
 export const MAX_OFFER_RECIPIENTS = 32
@@ -40,8 +45,9 @@ export function writeWebChangeRecord(
   infoHash: Uint8Array,
 ): void {
   const bytes = new Uint8Array(words.buffer, words.byteOffset)
-  words[0] = kind | flags | WEBSOCKET_PEER_FLAG | IPV6_FLAG | ((peerId[18]! | (peerId[19]! << 8)) << 16)
-  bytes.set(peerId.subarray(2, 18), 4)
+  const port = peerId[18]! | (peerId[19]! << 8)
+  words[CHANGE.offsets.word0] = kind | flags | WEBSOCKET_PEER_FLAG | word0For(port, true, false)
+  bytes.set(peerId.subarray(2, 18), CHANGE_ADDRESS_OFFSET * 4)
   bytes.set(peerId, CHANGE_PEER_DETAILS_OFFSET * 4)
   bytes.set(infoHash, CHANGE_INFO_HASH_OFFSET * 4)
   words[CHANGE_IDENTITY_TAG_OFFSET] = peerId[0]! | (peerId[1]! << 8)
@@ -60,7 +66,7 @@ export class WebAnnouncer extends Announcer {
   /** For each peer, the bit of the replica at which it connected first, or 0 if that is unknown. */
   readonly firstOwnerBits = new Uint16Array(MAX_OFFER_RECIPIENTS)
   private readonly selectedPeerSlots = new Int32Array(MAX_OFFER_RECIPIENTS)
-  private readonly peerIdSuffixes = new Uint16Array(MAX_OFFER_RECIPIENTS * 9)
+  private readonly peerIdSuffixes = new Uint16Array(MAX_OFFER_RECIPIENTS * IPV6_ENDPOINT_UINT16S)
   private readonly peerIdSuffixBytes = new Uint8Array(this.peerIdSuffixes.buffer)
   private readonly localMember: { readonly id: number; readonly incarnation: number }
 
@@ -76,8 +82,8 @@ export class WebAnnouncer extends Announcer {
     return ownerBitOf(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
-  /** `want` must not exceed MAX_OFFER_RECIPIENTS. It never returns ANNOUNCE_RENEWS_TIMESTAMP. */
-  override announce(words: Int32Array, at: number, want: number): number {
+  /** `want` must not exceed MAX_OFFER_RECIPIENTS. It never returns 'refresh'. */
+  override announce(words: Int32Array, at: number, want: number): AnnounceDecision {
     return super.announce(words, at, want, 0, this.peerIdSuffixes, 0, this.selectedPeerSlots)
   }
 
@@ -103,10 +109,7 @@ export class WebAnnouncer extends Announcer {
       (ownerReplicaMaskOf(family, unit) & this.localReplicaOwnerBit) === 0
     )
       return null
-    const age =
-      (this.controlWords[CTRL_TIME_BUCKET_OFFSET]! -
-        family.unitUint16s[unit * family.uint16sPerUnit + family.uint16sPerKey]!) &
-      0xffff
+    const age = this.store.bucketsSince(family.timeBucketOf(unit))
     return age * TIME_BUCKET_MS < afterMs ? 0 : encodePeerRefresh(family, unit)
   }
 
@@ -121,38 +124,30 @@ export class WebAnnouncer extends Announcer {
     return this.clientPeerSlot < 0 ? 0 : ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot)
   }
 
-  protected override locateClientInSwarm(k: number, words: Int32Array, at: number): void {
-    this.clientPeerSlot = -1
-    this.hasSeederStateChanged = false
+  protected override findClient(k: number, words: Int32Array, at: number, seeder: boolean): number {
     const e = this.store.extensionOffsetOf(k)
-    if (e < 0) return
+    if (e < 0) return -1
     const { peers6, extensionRecords } = this.store
-    const seeder = (words[at]! & SEEDER_FLAG) !== 0
-    for (let i = 0; i < 4; i++) {
-      peers6.lookupKey[2 * i] = words[at + 1 + i]!
-      peers6.lookupKey[2 * i + 1] = words[at + 1 + i]! >>> 16
-    }
-    peers6.lookupKey[8] = words[at]! >>> 16
-    this.clientPeerSlot = peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
-    if (this.clientPeerSlot < 0) {
-      this.clientPeerSlot = peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, !seeder))
-      this.hasSeederStateChanged = this.clientPeerSlot >= 0
-    }
-    if (!hasDifferentPeerIdPrefix(peers6, this.clientPeerSlot, words, at)) return
-    this.clientPeerSlot = -1
-    this.hasSeederStateChanged = false
+    peers6.setLookupEndpoint(words, at + CHANGE_ADDRESS_OFFSET, networkPortOf(words[at]!))
+    const unit = peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
+    return hasDifferentPeerIdPrefix(peers6, unit, words, at) ? -1 : unit
   }
 
-  protected override classifyAnnounce(k: number, words: Int32Array, at: number, want: number): number {
+  protected override classifyAnnounce(
+    k: number,
+    words: Int32Array,
+    at: number,
+    want: number,
+  ): AnnounceDecision {
     this.locateClientInSwarm(k, words, at)
     if (
       this.clientPeerSlot < 0 ||
       this.hasSeederStateChanged ||
       (ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot) & this.localReplicaOwnerBit) === 0
     )
-      return ANNOUNCE_NEEDS_COMMIT
+      return 'needs commit'
     this.writeResponseCountsAndPeers(k, words, at, want)
-    return ANNOUNCE_NO_UPDATE
+    return 'no update'
   }
 
   /**
@@ -168,30 +163,30 @@ export class WebAnnouncer extends Announcer {
     this.readSwarmCounts(k)
     this.selectedPeerCount = 0
     const e = this.store.extensionOffsetOf(k)
-    if (want <= 0 || e < 0 || (words[at]! & CHANGE_KIND_MASK) === KIND_REMOVE_PEER) return
+    if (want <= 0 || e < 0 || isLeave(words[at]!)) return
     const { peers6, extensionRecords } = this.store
     const w = this.selector
-    w.isClientSeeder = (words[at]! & SEEDER_FLAG) !== 0
+    w.isClientSeeder = isSeeder(words[at]!)
     w.hidesPrivateIps = false
     w.excludedIdentityTag = 0
     w.excludedPasskey = this.excludedPasskeyOf(words, at)
     w.clientPeerSlot = this.clientPeerSlot
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0
-    const leechers = peerSetSizeOf(extensionRecords[e + EXT_WEB_LEECHER_SET_OFFSET + 1]!)
+    const leechers = sizeOfSet(extensionRecords, webPeerSetOffset(e, false))
     const limit = w.isClientSeeder ? Math.min(want, leechers) : want
     if (limit === 0) return
     const end = w.writeRandomPeers(
       peers6,
       extensionRecords,
-      e + EXT_WEB_LEECHER_SET_OFFSET,
+      e + EXTENSION.offsets.web,
       limit,
       this.peerIdSuffixes,
       0,
     )
-    this.selectedPeerCount = Math.floor(end / 9)
+    this.selectedPeerCount = Math.floor(end / IPV6_ENDPOINT_UINT16S)
     for (let i = 0; i < this.selectedPeerCount; i++) {
-      const unit = this.selectedPeerSlots[i]! & 0x7fffffff
+      const unit = unitOfHandle(this.selectedPeerSlots[i]!)
       const first = peerIdPrefixOf(peers6, unit)
       this.selectedPeerIds[i * 20] = first
       this.selectedPeerIds[i * 20 + 1] = first >>> 8

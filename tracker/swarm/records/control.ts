@@ -1,8 +1,9 @@
 // The control block: the swarm table's global state, as one record. A snapshot copies all of it at its start,
-// so the state machine writes it without copy-on-write. A seqlock is odd during a write.
+// so the state machine writes it without copy-on-write. A seqlock is odd during a write. The record must
+// fit into one block of a snapshot.
 
 import { COUNTER_NAMES } from './counters.ts'
-import { arrayOf, flag, float64, int32, oneOf, uint32, words } from './fields.ts'
+import { arrayOf, bits, flag, float64, int32, oneOf, uint32, uint53, words } from './fields.ts'
 import { defineRecord, type EditableViewOf } from './record.ts'
 
 export const ALLOW_PRIVATE_MODES = ['auto', 'on', 'off'] as const
@@ -34,14 +35,18 @@ export const CONFIGURATION = defineRecord({
   ...SETTINGS.fields,
   /** 0 if both client lists are empty (table/client-lists.ts). */
   clientListsChecksum: int32,
-  /** The keys of UDP connection IDs (BEP 15), and the first time window of the current one. */
-  connectionIdKeys: words(5),
+  /** The keys of UDP connection IDs (credentials/connection-id.ts). */
+  connectionIdKey: words(2),
+  previousConnectionIdKey: words(2),
+  /** The first time window in which `connectionIdKey` applies. */
+  connectionIdKeyWindow: int32,
   /** The number of committed passkey imports, which is also the serial of the last one. */
   committedImports: int32,
   /** Rises with each rotation of the signing key. */
   signingKeyGeneration: int32,
   ...SIGNING_KEYS.fields,
-  accessListRevisions: words(2),
+  allowListRevision: uint32,
+  denyListRevision: uint32,
   /** The version of the configuration that shard 0 has, or that this shard has copied. 0 without shards. */
   configVersion: int32,
   configEpoch: int32,
@@ -60,13 +65,36 @@ export const TABLE_STATE = defineRecord({
   /** Of a ring: the sequence number of its oldest record when it last grew. */
   oldestAtGrowth: float64,
 })
-const MAX_RECORD_TABLES = 16
+const MAX_RECORD_TABLES = 24
+
+/** The state of a pool of peers or tags (table/family.ts). */
+export const UNIT_POOL = defineRecord({
+  unitCount: int32,
+  /** For each size class, the first page that has a free block + 1, or 0 (table/pages.ts). */
+  partialPages: words(13),
+})
+
+/** The last batch that was applied for one run of a member's process. A free slot has the member 0. */
+const LAST_BATCH = defineRecord({ member: uint53, incarnation: int32, number: int32 })
+const MAX_BATCH_TRACKED_MEMBERS = 64
+
+/** One run of a member's process that holds the connections of WebSocket peers (peers/socket-owners.ts). */
+const SOCKET_OWNER = defineRecord({
+  member: uint53,
+  incarnation: int32,
+  state: oneOf(['free', 'live', 'ended']),
+  /** Of an ended owner: the number of passes of the expiry sweep until the slot is free. */
+  passesUntilFree: bits(8),
+  lastBatchTimeBucket: bits(16),
+})
+const MAX_WEBSOCKET_OWNER_REPLICAS = 16
+
+export const MAX_SHARD_STATE_BYTES = 49_148
 
 export const CONTROL = defineRecord({
-  magic: int32,
   /** See table/cluster-version.ts. It is 0 before bootstrap. */
   clusterVersion: int32,
-  bootstrap: words(7),
+  clusterId: words(4),
   /** The secret key of all hash tables. */
   hashKey: words(4),
   /** Cluster time. */
@@ -81,36 +109,44 @@ export const CONTROL = defineRecord({
   ...CONFIGURATION.fields,
   counters: words(COUNTER_NAMES.length),
   tableStates: arrayOf(TABLE_STATE, MAX_RECORD_TABLES),
-
-  torrentHighWater: int32,
-  torrentFreeList: int32,
-  torrentCount: int32,
-  indexLog2Size: int32,
-  oldIndexLog2Size: int32,
-  indexResizeCursor: int32,
-  indexSeqlock: int32,
-  extensionHighWater: int32,
-  extensionFreeList: int32,
-  expiryCursor: int32,
-  directoryHighWater: int32,
-  directoryFreeLists: words(32),
-  metadataHighWater: int32,
-  metadataFreeList: int32,
-  publishedCount: int32,
+  lastBatches: arrayOf(LAST_BATCH, MAX_BATCH_TRACKED_MEMBERS),
+  /** The ID of the last restore, and how many of its torrents, peers and publications did not fit. */
   lastRestoreId: words(2),
   lastRestoreShortfall: int32,
-  peerAllocators: words(3 * 32),
-  lastBatchPerMember: words(64 * 4),
-  socketOwners: words(16 * 4),
-  liveOwnerMask: int32,
-  endedOwnerMask: int32,
+
+  /** These three are like the fields of a TABLE_STATE. */
+  torrentHighWater: int32,
+  firstFreeTorrent: int32,
+  torrentCount: int32,
+  /** The index of the torrent at which the expiry sweep continues. */
+  expiryCursor: int32,
+  /** The size of the torrent index, and during a resize that of the old one (peers/torrent-index.ts). */
+  indexLog2Size: int32,
+  oldIndexLog2Size: int32,
+  /** The number of slots that a resize has migrated. */
+  indexResizeCursor: int32,
+  indexSeqlock: int32,
+
+  ipv4Peers: UNIT_POOL,
+  ipv6Peers: UNIT_POOL,
+  identityTags: UNIT_POOL,
+  directoryHighWater: int32,
+  /** For each depth, the offset of the first free directory + 1, or 0 (table/directory.ts). */
+  directoryFreeLists: words(32),
   webPeerCount: int32,
+  socketOwners: arrayOf(SOCKET_OWNER, MAX_WEBSOCKET_OWNER_REPLICAS),
+  /** One bit for each of the `socketOwners` that is live. */
+  liveOwnerMask: int32,
+
   accessSeqlock: int32,
+  /** The bit mask of the access lists that are in effect. */
   activeAccessLists: int32,
-  accessListEntries: words(2),
-  accessHighWater: int32,
-  accessFreeList: int32,
-  deniedNetworks: words(4),
+  allowListEntries: int32,
+  denyListEntries: int32,
+  networksSeqlock: int32,
+  areNetworksDenied: flag,
+  networksRevision: uint32,
+  /** The texts of both client lists, padded with zeros (table/client-lists.ts). */
   clientLists: words(900),
 
   /** A seqlock of the credentials and the signing keys. Accounting does not change it. */
@@ -148,8 +184,9 @@ export const CONTROL = defineRecord({
   slots: words(1024),
   /** The version of the configuration at which each page of hybrid torrents last changed. */
   hybridPageVersions: words(1024),
-  /** The length in bytes of the shard's state as JSON, and that text. */
-  shardState: words(12_287),
+  /** The shard's state as JSON, and the length of that text. */
+  shardState: words(MAX_SHARD_STATE_BYTES / 4),
+  shardStateBytes: int32,
   /** The seqlock of the slots and of that text. */
   shardSeqlock: int32,
 })

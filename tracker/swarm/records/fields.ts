@@ -25,6 +25,21 @@ export const uint32: Field<number> = {
   }),
 }
 
+/** A whole number below 2^53 in two words, the low one first. Unlike a float64, it needs no alignment. */
+export const uint53: Field<number> = {
+  ...int32,
+  bitCount: 64,
+  accessors: (word) => ({
+    get() {
+      const [{ words }, at] = [this.memory, this.offset + word]
+      return (words[at]! >>> 0) + words[at + 1]! * 2 ** 32
+    },
+    set(value) {
+      this.memory.words.set([value, Math.floor(value / 2 ** 32)], this.offset + word)
+    },
+  }),
+}
+
 export const float64: Field<number> = {
   bitCount: 64,
   alignmentBits: 64,

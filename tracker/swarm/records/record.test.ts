@@ -3,10 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { BLOCK_WORDS } from '../table/memory.ts'
 import { ACCOUNT, EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION } from './accounting.ts'
+import { CONTROL } from './control.ts'
 import { CREDENTIAL } from './credential.ts'
-import { bits, flag, float64, int32, oneOf, overlay, uint32, words } from './fields.ts'
+import { bits, flag, float64, int32, oneOf, overlay, uint32, uint53, words } from './fields.ts'
 import { defineRecord, memoryOf, wordsOf } from './record.ts'
+import { EXPORTED_TORRENT } from './restore-chunk.ts'
+import { TORRENT } from './torrent.ts'
 
 const SAMPLE = defineRecord({
   signed: int32,
@@ -17,6 +21,7 @@ const SAMPLE = defineRecord({
   float: float64,
   hash: words(3),
   nested: defineRecord({ unsigned: uint32, isLast: flag }),
+  long: uint53,
 })
 
 test('aligns each field to its size, and packs small fields into words', () => {
@@ -29,8 +34,9 @@ test('aligns each field to its size, and packs small fields into words', () => {
     float: 4,
     hash: 6,
     nested: 9,
+    long: 11,
   })
-  assert.equal(SAMPLE.wordCount, 12)
+  assert.equal(SAMPLE.wordCount, 14)
   const record = Object.assign(SAMPLE.create(), { isFirst: true, byte: 0x1ab, color: 'green' })
   assert.deepEqual([...wordsOf(record).subarray(1, 3)], [0xab01, 1 << 24])
 })
@@ -44,6 +50,7 @@ test('keeps every field while the others, and the neighboring records, are writt
     wide: () => random.below(2 ** 21),
     color: () => random.pick(['red', 'green']),
     float: () => random.nextFraction() * 2 ** 60,
+    long: () => Math.floor(random.nextFraction() * 2 ** 53),
     hash: () => Int32Array.from({ length: 3 }, () => random.nextUint32()),
   }
   const memory = memoryOf(new Int32Array(3 * SAMPLE.wordCount))
@@ -73,10 +80,28 @@ test('rejects a field that would hide a property of the view', () => {
   assert.throws(() => defineRecord({ offset: int32 }), /a field cannot be named offset/)
 })
 
-test('the records in backups keep their sizes, and an account fills one cache line', () => {
-  const types = [EXPORTED_ACCOUNT, SESSION, CREDENTIAL, EXPORTED_HYBRID_PAIR, ACCOUNT]
+test('a cursor moves over an array at any byte offset', () => {
+  const array = Int32Array.of(0, 1, 2, 3, 4).subarray(1)
+  const pair = defineRecord({ left: int32, right: int32 }).over(array)
+  assert.deepEqual([pair.right, pair.moveTo(2).left, pair.right], [2, 3, 4])
+})
+
+test('the control block fits into one block of a snapshot, which a replica installs in one step', () => {
+  assert.ok(CONTROL.wordCount <= BLOCK_WORDS, `${CONTROL.wordCount} words`)
+})
+
+test('the records in backups keep their sizes, and an account and a torrent fill one cache line', () => {
+  const types = [
+    EXPORTED_ACCOUNT,
+    SESSION,
+    CREDENTIAL,
+    EXPORTED_HYBRID_PAIR,
+    EXPORTED_TORRENT,
+    ACCOUNT,
+    TORRENT,
+  ]
   assert.deepEqual(
     types.map(({ wordCount }) => wordCount),
-    [16, 26, 32, 10, 16],
+    [16, 26, 32, 10, 12, 16, 16],
   )
 })

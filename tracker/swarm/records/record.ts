@@ -8,6 +8,7 @@
 // word, from its lowest bit on. table/record-array.ts keeps records in the swarm table.
 
 const WORD_BITS = 32
+const NO_FLOATS = new Float64Array(0)
 
 /** The arrays through which views access their records. */
 export type RecordMemory = {
@@ -53,14 +54,22 @@ export type View<F extends Fields> = RecordView & Readonly<Values<F>>
 export type ViewOf<R extends { fields: Fields }> = View<R['fields']>
 export type EditableViewOf<R extends { fields: Fields }> = EditableView<R['fields']>
 
+/** A view that can move to another word offset, so that a hot path needs only one view for many records. */
+export type Cursor<F extends Fields> = EditableView<F> & { moveTo(offset: number): EditableView<F> }
+export type CursorOf<R extends { fields: Fields }> = Cursor<R['fields']>
+
 /** A declared record. It is also a field, so that another record can contain it. */
 export type RecordType<F extends Fields = Fields> = Field<Values<F>> & {
   readonly fields: F
   readonly wordCount: number
   /** The word at which each field starts, for `Atomics` and for code that must not create views. */
   readonly offsets: { readonly [Name in keyof F]: number }
+  /** The lowest bit of each field in its word, as a mask. */
+  readonly masks: { readonly [Name in keyof F]: number }
   /** Returns a view of the record at a word offset. It must be even if the record has a float64. */
   at(memory: RecordMemory, offset: number): EditableView<F>
+  /** Like `at`, for a record in a plain array. */
+  over(words: Int32Array, offset?: number): Cursor<F>
   /** Returns a record in its own memory, with all fields zero. */
   create(): EditableView<F>
   /** Returns copies of the whole records that `words` consists of. */
@@ -70,31 +79,43 @@ export type RecordType<F extends Fields = Fields> = Field<Values<F>> & {
 export function defineRecord<F extends Fields>(fields: F): RecordType<F> {
   class RecordOfType {
     declare readonly memory: RecordMemory
-    declare readonly offset: number
+    declare offset: number
     constructor(memory: RecordMemory, offset: number) {
       this.memory = memory
       this.offset = offset
     }
+    moveTo(offset: number): this {
+      this.offset = offset
+      return this
+    }
   }
   const offsets: Record<string, number> = {}
+  const masks: Record<string, number> = {}
   let endBit = 0
   for (const [name, field] of Object.entries(fields)) {
     const { overlays, bitCount } = field
-    if (['memory', 'offset', 'wordCount'].includes(name)) throw new Error(`a field cannot be named ${name}`)
+    if (['memory', 'offset', 'wordCount', 'moveTo'].includes(name))
+      throw new Error(`a field cannot be named ${name}`)
     const bit = overlays ? (offsets[overlays.name]! + overlays.word) * WORD_BITS : startBitOf(field, endBit)
     offsets[name] = Math.floor(bit / WORD_BITS)
+    masks[name] = 1 << (bit % WORD_BITS)
     Object.defineProperty(RecordOfType.prototype, name, field.accessors(offsets[name], bit % WORD_BITS))
     endBit = Math.max(endBit, bit + bitCount)
   }
   const alignmentBits = Math.max(WORD_BITS, ...Object.values(fields).map((field) => field.alignmentBits))
   const wordCount = roundUp(endBit, alignmentBits) / WORD_BITS
   Object.defineProperty(RecordOfType.prototype, 'wordCount', { value: wordCount })
-  const at = (memory: RecordMemory, offset: number) => new RecordOfType(memory, offset) as EditableView<F>
+  const at = (memory: RecordMemory, offset: number) =>
+    new RecordOfType(memory, offset) as unknown as Cursor<F>
   return {
     fields,
     wordCount,
-    offsets: offsets as RecordType<F>['offsets'],
+    // V8 folds the properties of this copy into constants. The original may have become a dictionary.
+    offsets: Object.fromEntries(Object.entries(offsets)) as RecordType<F>['offsets'],
+    masks: masks as RecordType<F>['masks'],
     at,
+    over: (words, offset = 0) =>
+      at(alignmentBits > WORD_BITS ? memoryOf(words) : { words, floats: NO_FLOATS, apart: null }, offset),
     create: () => at(memoryOf(new Int32Array(wordCount)), 0),
     decodeAll(words) {
       const memory = memoryOf(new Int32Array(words))
@@ -134,6 +155,21 @@ export function wordsOf({ memory, offset, wordCount }: RecordView): Int32Array {
   return memory.words.subarray(offset, offset + wordCount)
 }
 
+/** Returns the words that follow a record in its array, without copying them. */
+export function wordsAfter({ memory, offset, wordCount }: RecordView): Int32Array {
+  return memory.words.subarray(offset + wordCount)
+}
+
+/** Returns a copy of `bytes` as words. */
+export function toWords(bytes: Uint8Array): Int32Array {
+  return new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
+}
+
+/** Returns a view of `words` as bytes. */
+export function toBytes({ buffer, byteOffset, byteLength }: ArrayBufferView): Uint8Array {
+  return new Uint8Array(buffer, byteOffset, byteLength)
+}
+
 /** Copies a record to one with the same layout. It copies all fields, except one that is stored apart. */
 export function copyRecord(from: RecordView, to: RecordView): void {
   copyWords(from.memory.words, from.offset, to.memory.words, to.offset, to.wordCount)
@@ -155,11 +191,20 @@ export function copyWords(
   for (let i = 0; i < count; i++) to[toAt + i] = from[fromAt + i]!
 }
 
+export function areWordsEqual(
+  a: Int32Array,
+  aAt: number,
+  b: Int32Array,
+  bAt: number,
+  count: number,
+): boolean {
+  for (let i = 0; i < count; i++) if (a[aAt + i] !== b[bAt + i]) return false
+  return true
+}
+
 /** True if two records of one type have the same words. */
 export function isEqual<T extends RecordView>(a: T, b: T): boolean {
-  for (let i = 0; i < a.wordCount; i++)
-    if (a.memory.words[a.offset + i] !== b.memory.words[b.offset + i]) return false
-  return true
+  return areWordsEqual(a.memory.words, a.offset, b.memory.words, b.offset, a.wordCount)
 }
 
 /** True if all words of a record are zero, from its word `first` on. */

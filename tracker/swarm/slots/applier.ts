@@ -9,7 +9,7 @@
 //   target   merge      learns the new epoch, from any shard, and serves the slots
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
-import * as layout from '../../swarm/table/layout.ts'
+import { CONTROL, MAX_SHARD_STATE_BYTES } from '../records/control.ts'
 import type {
   ChunkKind,
   HandOverCommand,
@@ -32,29 +32,27 @@ import {
 } from './ring/topology.ts'
 import { importChunk, purgeRecords } from './slot-data.ts'
 
-const { CTRL_SLOTS_OFFSET, CTRL_SHARD_STATE_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET } = layout
-
 /** Maximum size of a topology as JSON. The rest of the space is for the other parts of a shard's state. */
-export const MAX_TOPOLOGY_BYTES = (CTRL_SHARD_SEQLOCK_OFFSET - CTRL_SHARD_STATE_OFFSET) * 4 - 8192
+export const MAX_TOPOLOGY_BYTES = MAX_SHARD_STATE_BYTES - 8192
 
-/** Maximum number of unfinished imports, from cluster version 8. They fit into the rest of that space. */
+/** Maximum number of unfinished imports. They fit into the rest of that space. */
 const MAX_IMPORTS = 4
 
 export class ShardApplier {
   private readonly table: TableWriter
   private readonly routes: ShardRoutes
-  private readonly controlWords: Int32Array
+  private readonly slotWords: Int32Array
 
   constructor(table: TableWriter, routes: ShardRoutes) {
     this.table = table
     this.routes = routes
-    this.controlWords = table.store.controlWords
+    this.slotWords = table.store.control.slots
   }
 
   /** Makes a newly bootstrapped cluster a shard that owns no slots. */
   bootstrapAsShard(shard: number): void {
-    this.controlWords[layout.CTRL_LOCAL_SHARD_OFFSET] = shard
-    this.controlWords[layout.CTRL_IS_SHARDED_OFFSET] = 1
+    this.table.store.control.localShard = shard
+    this.table.store.control.isSharded = 1
   }
 
   apply(command: ShardCommand, payload: Int32Array): void {
@@ -84,7 +82,7 @@ export class ShardApplier {
   }
 
   private merge(news: MergeCommand, slots: Int32Array): void {
-    const { routes, controlWords: c } = this
+    const { routes, slotWords } = this
     const { store, accounting } = this.table
     const state = routes.state()
     const topology =
@@ -102,13 +100,13 @@ export class ShardApplier {
     routes.update(() => {
       let hasLostSlots = false
       // The slots of a later shard with the same number are not this shard's.
-      if (!isMember) for (const slot of ALL_SLOTS) Atomics.or(c, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
+      if (!isMember) for (const slot of ALL_SLOTS) Atomics.or(slotWords, slot, FROZEN_FLAG)
       for (let i = 0; isMember && i < slots.length; i += 2) {
         const [slot, word] = [slots[i]!, slots[i + 1]!]
         // The higher epoch wins. After a recovery, an epoch can have two owners, and the higher one wins.
-        if (word <= (c[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)) continue
+        if (word <= (slotWords[slot]! & ~FROZEN_FLAG)) continue
         hasLostSlots ||= routes.ownerOf(slot) === routes.localShard
-        Atomics.store(c, CTRL_SLOTS_OFFSET + slot, word)
+        Atomics.store(slotWords, slot, word)
       }
       const { over = [], open = [] } = Object.groupBy(importsOf(state), (each) =>
         isSameAttempt(each, news.finishedImport) || !isCurrentShard(topology, each.from, each.fromSerial)
@@ -137,8 +135,8 @@ export class ShardApplier {
     if (shardsBefore.some(({ id, serial }) => !isCurrentShard(topology, id, serial)))
       accounting.presence.requestResync()
     if (routes.isSharded) return
-    c[layout.CTRL_CONFIG_VERSION_OFFSET] = 1
-    Atomics.store(c, layout.CTRL_IS_SHARDED_OFFSET, 1)
+    store.control.configVersion = 1
+    Atomics.store(store.controlWords, CONTROL.offsets.isSharded, 1)
   }
 
   private freeze(migration: Migration): void {
@@ -147,13 +145,13 @@ export class ShardApplier {
       return
     if (!migration.slots.every((slot) => this.routes.serves(slot))) return
     this.routes.update(() => {
-      for (const slot of migration.slots) Atomics.or(this.controlWords, CTRL_SLOTS_OFFSET + slot, FROZEN_FLAG)
+      for (const slot of migration.slots) Atomics.or(this.slotWords, slot, FROZEN_FLAG)
       return { ...state, outgoing: migration, lastAttempt: migration.attempt }
     })
   }
 
   private finishOutgoing(attempt: number, isReleased: boolean): void {
-    const { controlWords: c } = this
+    const { slotWords } = this
     const state = this.routes.state()
     const { outgoing } = state
     if (outgoing?.attempt !== attempt) return
@@ -161,9 +159,9 @@ export class ShardApplier {
     const movesSlots = isReleased && isCurrentShard(state.topology, outgoing.to, outgoing.toSerial)
     this.routes.update(() => {
       for (const slot of outgoing.slots) {
-        const word = c[CTRL_SLOTS_OFFSET + slot]!
+        const word = slotWords[slot]!
         const released = (((word >> EPOCH_SHIFT) + 1) << EPOCH_SHIFT) | outgoing.to
-        Atomics.store(c, CTRL_SLOTS_OFFSET + slot, movesSlots ? released : word & ~FROZEN_FLAG)
+        Atomics.store(slotWords, slot, movesSlots ? released : word & ~FROZEN_FLAG)
       }
       return { ...state, outgoing: null, purgeCursor: movesSlots ? 0 : state.purgeCursor }
     })

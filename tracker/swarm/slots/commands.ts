@@ -3,13 +3,10 @@
 
 import { count, flag, integer, type Message, text, word } from '@skep/wire/json.ts'
 import * as v from 'valibot'
-import {
-  decodeJsonEntry,
-  jsonEntry,
-  LOG_ENTRY_HEADER_WORDS,
-  SHARD_ENTRY_KIND,
-} from '../../swarm/entries/entry.ts'
+import { decodeJsonEntry, jsonEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { CONFIGURATION } from '../records/control.ts'
+import { JSON_ENTRY } from '../records/entry.ts'
+import { toBytes } from '../records/record.ts'
 import { migrationSchema } from './ring/schemas.ts'
 import type { Migration, Topology } from './ring/topology.ts'
 
@@ -63,7 +60,7 @@ const configPartSchema = v.variant('action', [
   v.object({
     action: v.literal('config'),
     controlWords: v.pipe(v.array(word), v.length(CONFIGURATION.wordCount)),
-    clientLists: v.exactOptional(v.tuple([text, text])),
+    clientLists: v.tuple([text, text]),
   }),
 ])
 export type ConfigPart = Message<typeof configPartSchema>
@@ -99,7 +96,7 @@ const handOverSchema = v.object({
   from: count,
   to: handOverPosition,
   /** True if the retiring shard was ever recovered. A reader of its feed may not have learned that yet. */
-  hadLoss: v.exactOptional(flag),
+  hadLoss: flag,
 })
 /** A part of a retiring shard's accounting, between two positions (hand-over.ts). */
 export type HandOverCommand = Message<typeof handOverSchema>
@@ -135,16 +132,6 @@ export function recoveryEntry(epoch: number, nowMs: number): Uint8Array {
 export function decodeShardEntry(words: Int32Array): [ShardCommand, Int32Array] {
   return [
     decodeJsonEntry(words) as ShardCommand,
-    words.subarray(LOG_ENTRY_HEADER_WORDS + Math.ceil(words[3]! / 4)),
+    words.subarray(JSON_ENTRY.wordCount + Math.ceil(JSON_ENTRY.over(words).jsonBytes / 4)),
   ]
-}
-
-/** Returns a copy of `bytes` as words. */
-export function toWords(bytes: Uint8Array): Int32Array {
-  return new Int32Array(new Uint8Array(bytes).buffer, 0, bytes.length >>> 2)
-}
-
-/** Returns a view of `words` as bytes. */
-export function toBytes({ buffer, byteOffset, byteLength }: ArrayBufferView): Uint8Array {
-  return new Uint8Array(buffer, byteOffset, byteLength)
 }

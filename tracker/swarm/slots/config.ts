@@ -14,9 +14,9 @@ import { HYBRID_PAIRS_PER_PAGE, readHybridPage, replaceHybridPage } from '../acc
 import { changeCredentials, startRevocationSweep, writeCredential } from '../credentials/record-writer.ts'
 import { CONFIGURATION, CONTROL } from '../records/control.ts'
 import { COPIED_CREDENTIAL, USAGE } from '../records/credential.ts'
-import { copyRecord, copyWords, type EditableViewOf, wordsOf } from '../records/record.ts'
+import { copyRecord, copyWords, type EditableViewOf, toBytes, toWords, wordsOf } from '../records/record.ts'
 import * as access from '../table/access.ts'
-import { hasClientLists, readClientLists, writeClientLists } from '../table/client-lists.ts'
+import { readClientLists, writeClientLists } from '../table/client-lists.ts'
 import { MAX_CREDENTIALS } from '../table/layout.ts'
 import * as networks from '../table/networks.ts'
 import type { Store } from '../table/store.ts'
@@ -27,7 +27,6 @@ import {
   configProgressSchema,
   type NewEpochCommand,
   shardEntry,
-  toWords,
 } from './commands.ts'
 
 /** The offset of the configuration in the control block. */
@@ -62,12 +61,12 @@ export function configReportOf(store: Store): ConfigReport {
   return {
     ...configProgressOf(store),
     tag: control.configTag,
-    accessRevisions: control.accessListRevisions.join(' '),
-    networksRevision: store.controlWords[networks.NETWORKS_REVISION_OFFSET]!,
+    accessRevisions: `${control.allowListRevision} ${control.denyListRevision}`,
+    networksRevision: control.networksRevision | 0,
     // The numbers of records ever used. Where they exceed shard 0's, empty records replace its lost changes.
     credentialRecords: store.credentials.state.highWater,
     hybridRecords: store.hybridPairs.state.highWater,
-    accessRecords: control.accessHighWater,
+    accessRecords: store.accessRecords.state.highWater,
   }
 }
 
@@ -80,7 +79,7 @@ export function* configEntriesFor(store: Store, other: ConfigReport, tag: number
   const own = configReportOf(store)
   const controlWords = [...wordsOf(CONFIGURATION.at(control.memory, CONFIGURATION_OFFSET))]
   let activeLists = control.activeAccessLists
-  const clients = hasClientLists(control) && { clientLists: readClientLists(control) }
+  const clientLists = readClientLists(control)
   let after = other.tag
   const entryOf = (part: ConfigPart, payload?: Int32Array): Uint8Array => {
     activeLists &= control.activeAccessLists
@@ -117,7 +116,7 @@ export function* configEntriesFor(store: Store, other: ConfigReport, tag: number
       Math.max(own.accessRecords, other.accessRecords),
     ))
       yield entryOf({ action: 'access' }, records)
-  yield entryOf({ action: 'config', controlWords, ...clients })
+  yield entryOf({ action: 'config', controlWords, clientLists })
 }
 
 /** Starts a new epoch in shard 0. */
@@ -142,12 +141,12 @@ export function applyConfigCommand(store: Store, command: ConfigCommand, payload
   else if (command.action === 'access') access.copyAccessRecords(store, payload)
   else if (command.action === 'networks') {
     const operation = command.active ? 'replace' : 'off'
-    networks.changeDeniedNetworks(store, operation, 0, new Uint8Array(payload.slice().buffer))
-    controlWords[networks.NETWORKS_REVISION_OFFSET] = command.revision
+    networks.changeDeniedNetworks(store, operation, 0, toBytes(payload))
+    control.networksRevision = command.revision
   } else
     changeCredentials(store, () => {
       control.activeAccessLists = command.activeLists
-      writeClientLists(control, command.clientLists ?? ['', ''])
+      writeClientLists(control, command.clientLists)
       // Other threads must see the version last, so the words are written in order.
       copyWords(
         Int32Array.from(command.controlWords),

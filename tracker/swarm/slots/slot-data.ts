@@ -9,14 +9,15 @@ import { EXPORTED_ACCOUNT, SESSION } from '../../swarm/records/accounting.ts'
 import { restorePublication } from '../../swarm/snapshot/replace.ts'
 import * as chunks from '../../swarm/snapshot/restore-chunks.ts'
 import * as change from '../../swarm/table/change.ts'
-import { peerSetSizeOf } from '../../swarm/table/family.ts'
-import * as layout from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { copyWords } from '../records/record.ts'
+import type { ExportedTorrent } from '../records/restore-chunk.ts'
+import { PEER_DETAILS, TORRENT } from '../records/torrent.ts'
+import { restoreCountAndAge } from '../snapshot/replace.ts'
+import * as layout from '../table/layout.ts'
 import type { ChunkKind } from './commands.ts'
 import { SLOT_COUNT } from './ring/ring.ts'
 import type { ShardRoutes } from './ring/routes.ts'
-
-const { TORRENT_RECORD_WORDS, TORRENT_IN_USE_OFFSET, CTRL_TORRENT_HIGH_WATER_OFFSET } = layout
 
 /** Number of records that are checked in one step, so that no step delays the replica thread for long. */
 const RECORDS_PER_STEP = 16_384
@@ -42,29 +43,21 @@ export function fillOf(store: Store): number {
 /** Returns the offsets of the torrents among the records of one step, starting at record number `first`. */
 function torrentsOfStep(store: Store, first: number, isSelected: InfoHashFilter): number[] {
   const { torrentRecords } = store
-  const end = Math.min(first + RECORDS_PER_STEP, store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!)
+  const end = Math.min(first + RECORDS_PER_STEP, store.control.torrentHighWater)
   const offsets: number[] = []
-  for (let k = first * TORRENT_RECORD_WORDS; k < end * TORRENT_RECORD_WORDS; k += TORRENT_RECORD_WORDS)
-    if (torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1 && isSelected(torrentRecords, k)) offsets.push(k)
+  for (let k = first * TORRENT.wordCount; k < end * TORRENT.wordCount; k += TORRENT.wordCount)
+    if (store.torrentAt(k).isInUse && isSelected(torrentRecords, k)) offsets.push(k)
   return offsets
 }
 
 /** Adds the size of each slot to `usage`. It yields after each step, and the table may change in between. */
 export function* measureSlots(store: Store, routes: ShardRoutes, usage: number[][]): Generator<null> {
-  const { torrentRecords: T, extensionRecords: E } = store
-  const sizeOf = (sets: Int32Array, at: number): number =>
-    peerSetSizeOf(sets[at + 1]!) + peerSetSizeOf(sets[at + 3]!)
   while (usage.length < SLOT_COUNT) usage.push([0, 0, 0])
-  for (
-    let first = 0;
-    first < store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!;
-    first += RECORDS_PER_STEP
-  ) {
+  for (let first = 0; first < store.control.torrentHighWater; first += RECORDS_PER_STEP) {
     for (const k of torrentsOfStep(store, first, () => true)) {
-      const [slot, e] = [usage[routes.slotOf(T, k)]!, store.extensionOffsetOf(k)]
-      slot[0]!++
-      slot[1]! += sizeOf(T, k + layout.IPV4_LEECHER_SET_OFFSET)
-      if (e >= 0) slot[2]! += sizeOf(E, e + layout.EXT_IPV6_LEECHER_SET_OFFSET)
+      const slot = routes.slotOf(store.torrentRecords, k)
+      const added = [1, store.storedPeerCountOf(k, false), store.storedPeerCountOf(k, true)]
+      usage[slot] = usage[slot]!.map((count, part) => count + added[part]!)
     }
     yield null
   }
@@ -78,11 +71,7 @@ export function* measureSlots(store: Store, routes: ShardRoutes, usage: number[]
 export function* exportSlots(table: TableWriter, isSelected: InfoHashFilter): Generator<SlotChunk | null> {
   const { store } = table
   const writer = new chunks.RestoreChunkWriter(store)
-  for (
-    let first = 0;
-    first < store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!;
-    first += RECORDS_PER_STEP
-  ) {
+  for (let first = 0; first < store.control.torrentHighWater; first += RECORDS_PER_STEP) {
     if (first > 0) yield null
     const full = torrentsOfStep(store, first, isSelected).flatMap((k) => [...writer.writeTorrent(k)])
     for (const words of full) yield { kind: 'swarms', words }
@@ -123,43 +112,41 @@ export function importChunk(table: TableWriter, kind: ChunkKind, words: Int32Arr
   }
   if (kind === 'accounts') return table.accounting.accounts.importAccounts(EXPORTED_ACCOUNT.decodeAll(words))
   if (kind === 'sessions') return table.accounting.ledger.importSessions(SESSION.decodeAll(words))
-  for (let at = 0; at < words.length; at += chunks.torrentRecordWordCount(words, at))
-    if (!importTorrentRecord(table, words, at)) return false
+  for (const record of chunks.torrentRecordsOf(words)) if (!importTorrentRecord(table, record)) return false
   return words.length === 0 || fillOf(table.store) <= MAX_FILL_AFTER_MIGRATION
 }
 
-function importTorrentRecord(table: TableWriter, chunk: Int32Array, at: number): boolean {
+function importTorrentRecord(table: TableWriter, record: ExportedTorrent): boolean {
   const { store } = table
-  const known = store.findTorrentOffset(chunk, at + 1)
-  const k = known >= 0 ? known : table.createTorrent(chunk, at + 1)
+  const known = store.findTorrentOffset(record.infoHash, 0)
+  const k = known >= 0 ? known : table.createTorrent(record.infoHash, 0)
   if (k < 0) return false
   table.beginSwarmWrite(k)
-  const isFirstRecord = (chunk[at]! & chunks.CONTINUES_TORRENT_FLAG) === 0
   const fits =
-    (!isFirstRecord || restorePublication(store, k, chunk.subarray(at))) && importPeers(table, k, chunk, at)
-  store.torrentRecords[k + layout.TORRENT_DOWNLOAD_COUNT_OFFSET] = chunk[at + 6]!
-  const emptySince = (store.currentTimeBucket - Math.max(0, chunk[at + 7]! - 1)) & 0xffff
-  if (table.isSwarmEmpty(k))
-    store.torrentRecords[k + layout.TORRENT_EMPTY_SINCE_OFFSET] = emptySince | 0x10000
+    (record.isContinuation || restorePublication(store, k, record)) && importPeers(table, k, record)
+  restoreCountAndAge(table, k, record)
   table.endSwarmWrite(k)
   return fits
 }
 
-const changeRecord = new Int32Array(24)
+const changeRecord = new Int32Array(change.CHANGE.wordCount)
 
-/** Stores the peers of the torrent record at chunk[at], each as a change record in the log's format. */
-function importPeers(table: TableWriter, k: number, chunk: Int32Array, at: number): boolean {
+/**
+ * Stores the peers of a torrent record, each as a change record in the log's format, without an info_hash.
+ */
+function importPeers(table: TableWriter, k: number, record: ExportedTorrent): boolean {
+  const { words } = record.memory
+  const { word0, address } = change.CHANGE.offsets
+  const { identityTag, peerId } = change.CHANGE_BODY.offsets
   let fits = true
-  chunks.forEachPeerOfRecord(chunk, at, (peer, v6, hasDetails) => {
-    const [addressWords, peerWords] = [v6 ? 4 : 1, chunks.wordsPerPeer(v6, hasDetails)]
-    const flags = (v6 ? change.IPV6_FLAG : 0) | (hasDetails ? change.HAS_PEER_DETAILS_FLAG : 0)
-    const state = chunk[peer + addressWords]!
-    changeRecord[0] =
-      (state & 0xffff0000) | flags | ((state & chunks.SEEDER_MASK) !== 0 ? change.SEEDER_FLAG : 0)
-    for (let i = 0; i < addressWords; i++) changeRecord[1 + i] = chunk[peer + i]!
-    // The tag and the details follow the info_hash, which `importPeer` does not read.
-    for (let i = addressWords + 1; i < peerWords; i++) changeRecord[5 + i] = chunk[peer + i]!
-    fits &&= table.importPeer(k, changeRecord, state & chunks.PEER_AGE_MASK)
+  chunks.forEachPeerOfRecord(record, (peer, v6, details) => {
+    changeRecord[word0] =
+      change.word0For(peer.port, v6, peer.isSeeder) | (details < 0 ? 0 : change.HAS_PEER_DETAILS_FLAG)
+    copyWords(words, peer.offset, changeRecord, address, change.addressWordCount(v6))
+    const body = change.loggedBodyOffset(changeRecord, 0)
+    changeRecord[body + identityTag] = peer.identityTag
+    if (details >= 0) copyWords(words, details, changeRecord, body + peerId, PEER_DETAILS.wordCount)
+    fits &&= table.importPeer(k, changeRecord, peer.age)
   })
   return fits
 }
@@ -171,7 +158,7 @@ export function purgeRecords(table: TableWriter, first: number, isSelected: Info
   for (const k of torrentsOfStep(store, first, isSelected)) table.dropTorrent(k)
   accounting.accounts.deleteAccounts(first, next, isSelected)
   accounting.ledger.deleteSessions(first, next, isSelected)
-  const torrents = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]!
+  const torrents = store.control.torrentHighWater
   return next < Math.max(torrents, store.accounts.state.highWater, store.sessions.state.highWater)
     ? next
     : null

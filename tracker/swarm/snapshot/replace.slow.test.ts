@@ -16,6 +16,7 @@ import {
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { SwarmMachine } from '../machine/machine.ts'
+import { TORRENT } from '../records/torrent.ts'
 import { DENY_LIST, listedRecords } from '../table/access.ts'
 import {
   COMPLETED_EVENT_FLAG,
@@ -26,13 +27,7 @@ import {
   SEEDER_FLAG,
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import {
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  TIME_BUCKET_MS,
-  TORRENT_IN_USE_OFFSET,
-  TORRENT_RECORD_WORDS,
-  tableLimitsForMemory,
-} from '../table/layout.ts'
+import { TIME_BUCKET_MS, tableLimitsForMemory } from '../table/layout.ts'
 import type { TableLimits } from '../table/limits.ts'
 import { encodePublicationRecord } from '../table/publications.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
@@ -176,12 +171,10 @@ function chunksAsArrays(restoreChunks: Iterable<Int32Array>): number[][] {
 }
 
 /** Returns the word offsets of all torrents, sorted by info_hash. */
-function sortedTorrentOffsets({ torrentRecords: T, controlWords }: Store): number[] {
-  return Array.from(
-    { length: controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! },
-    (_, i) => i * TORRENT_RECORD_WORDS,
-  )
-    .filter((k) => T[k + TORRENT_IN_USE_OFFSET] === 1)
+function sortedTorrentOffsets(store: Store): number[] {
+  const T = store.torrentRecords
+  return Array.from({ length: store.control.torrentHighWater }, (_, i) => i * TORRENT.wordCount)
+    .filter((k) => store.torrentAt(k).isInUse)
     .sort((a, b) => compareHashes(T, a, T, b))
 }
 

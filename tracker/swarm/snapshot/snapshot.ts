@@ -2,17 +2,15 @@
 // order, 64 KiB per chunk, and all-zero chunks are omitted. Members at the same applied index produce
 // identical bytes.
 //
-// A chunk has a five-word header: magic, region number (or FIRST_CHUNK_MARKER or LAST_CHUNK_MARKER), block
-// number, data length in bytes, and checksum. The data follows, padded to a multiple of 4 bytes. The
-// FIRST_CHUNK_MARKER chunk holds a JSON manifest with the initial limits. The
-// LAST_CHUNK_MARKER chunk holds the number of chunks.
+// A chunk has a header, and then its data, padded to a multiple of 4 bytes. The first chunk holds a JSON
+// manifest with the initial limits. The last one has the number of chunks in place of a block.
 
 import { buildCredentialIndexes, clearCredentialIndexes } from '../credentials/record-writer.ts'
 import { CONTROL } from '../records/control.ts'
-import { memoryOf } from '../records/record.ts'
+import { int32 } from '../records/fields.ts'
+import { defineRecord, toBytes, toWords } from '../records/record.ts'
 import { buildAccessIndex, clearAccessIndex } from '../table/access.ts'
 import { ClusterVersionUnsupported } from '../table/cluster-version.ts'
-import { CTRL_DENIED_NETWORKS_OFFSET } from '../table/layout.ts'
 import type { TableLimits } from '../table/limits.ts'
 import { BLOCK_WORDS } from '../table/memory.ts'
 import type { Store } from '../table/store.ts'
@@ -25,7 +23,15 @@ const LAST_CHUNK_MARKER = 0xf2
  * (staging.ts). Such chunks follow LAST_CHUNK_MARKER and are not part of the table.
  */
 export const PENDING_RESTORE_CHUNK_MARKER = 0xf3
-const CHUNK_HEADER_BYTES = 20
+const CHUNK_HEADER = defineRecord({
+  magic: int32,
+  /** The number of the region, or one of the markers. */
+  region: int32,
+  block: int32,
+  dataBytes: int32,
+  checksum: int32,
+})
+const CHUNK_HEADER_BYTES = 4 * CHUNK_HEADER.wordCount
 const CONTROL_REGION = 0
 
 class SnapshotDamaged extends Error {
@@ -50,29 +56,35 @@ export function checksum(bytes: Uint8Array): number {
 
 /** Encodes a chunk with its header and checksum. `into` is an optional buffer to reuse. */
 export function encodeChunk(
-  buffer: number,
+  region: number,
   block: number,
   data: Uint8Array,
   into = new Uint8Array(CHUNK_HEADER_BYTES + Math.ceil(data.length / 4) * 4),
 ): Uint8Array {
   const out = into.subarray(0, CHUNK_HEADER_BYTES + Math.ceil(data.length / 4) * 4)
   out.fill(0, CHUNK_HEADER_BYTES + data.length)
-  const w = new Int32Array(into.buffer, 0, 5)
-  w[0] = MAGIC
-  w[1] = buffer
-  w[2] = block
-  w[3] = data.length
-  w[4] = checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)
+  const header = {
+    magic: MAGIC,
+    region,
+    block,
+    dataBytes: data.length,
+    checksum: checksumOfChunk(region, block, data),
+  }
+  Object.assign(CHUNK_HEADER.over(new Int32Array(into.buffer, 0, CHUNK_HEADER.wordCount)), header)
   out.set(data, CHUNK_HEADER_BYTES)
   return out
 }
 
+function checksumOfChunk(region: number, block: number, data: Uint8Array): number {
+  return checksum(data) ^ Math.imul(region + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)
+}
+
 /** Returns the parts of the table that are written throughout and are therefore fully resident in memory. */
-export function residentMemoryRanges({ memory, regions }: Store): Uint8Array[] {
+export function residentMemoryRanges({ memory, torrentIndexRegion }: Store): Uint8Array[] {
   return memory.regions.flatMap((region) => {
-    const used = bytesOf(region.usedWords)
+    const used = toBytes(region.usedWords)
     // The first half of the index held earlier, smaller indexes, and its memory has been released.
-    return region.size.isSparse ? [] : used.subarray(region === regions.torrentIndex ? used.length / 2 : 0)
+    return region.size.isSparse ? [] : used.subarray(region === torrentIndexRegion ? used.length / 2 : 0)
   })
 }
 
@@ -109,7 +121,7 @@ export function takeSnapshot(store: Store): {
             )
             if (isAllZero(words)) continue
             count++
-            yield encodeChunk(number, block, bytesOf(words), chunkBuffer)
+            yield encodeChunk(number, block, toBytes(words), chunkBuffer)
           }
         yield encodeChunk(LAST_CHUNK_MARKER, count, new Uint8Array(0))
       } finally {
@@ -136,38 +148,27 @@ function isAllZero(words: Int32Array): boolean {
   return true
 }
 
-function bytesOf({ buffer, byteOffset, byteLength }: Int32Array): Uint8Array {
-  return new Uint8Array(buffer, byteOffset, byteLength)
+/** Verifies and decodes a chunk. Throws SnapshotDamaged. */
+export function verifyAndDecodeChunk(bytes: Uint8Array): { region: number; block: number; data: Uint8Array } {
+  if (bytes.length < CHUNK_HEADER_BYTES)
+    throw new SnapshotDamaged(`snapshot chunk of ${bytes.length} bytes is too short`)
+  const { magic, region, block, dataBytes, checksum: expected } = headerOf(bytes)
+  if (magic !== MAGIC) throw new SnapshotDamaged('not a snapshot chunk')
+  if (dataBytes > bytes.length - CHUNK_HEADER_BYTES)
+    throw new SnapshotDamaged(`snapshot chunk ${region}/${block} is truncated`)
+  const data = bytes.subarray(CHUNK_HEADER_BYTES, CHUNK_HEADER_BYTES + dataBytes)
+  if (checksumOfChunk(region, block, data) !== expected)
+    throw new SnapshotDamaged(`snapshot chunk ${region}/${block} has an invalid checksum`)
+  return { region, block, data }
 }
 
-/** Verifies and decodes a chunk. Throws SnapshotDamaged. */
-export function verifyAndDecodeChunk(bytes: Uint8Array): { buffer: number; block: number; data: Uint8Array } {
-  const aligned = (bytes.byteOffset & 3) === 0 ? bytes : Uint8Array.from(bytes)
-  if (aligned.length < CHUNK_HEADER_BYTES)
-    throw new SnapshotDamaged(`snapshot chunk of ${bytes.length} bytes is too short`)
-  const w = new Int32Array(aligned.buffer, aligned.byteOffset, 5)
-  const [magic, buffer, block, length, expectedChecksum] = w as unknown as [
-    number,
-    number,
-    number,
-    number,
-    number,
-  ]
-  if (magic !== MAGIC) throw new SnapshotDamaged('not a snapshot chunk')
-  if (length > aligned.length - CHUNK_HEADER_BYTES)
-    throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} is truncated`)
-  const data = aligned.subarray(CHUNK_HEADER_BYTES, CHUNK_HEADER_BYTES + length)
-  if (
-    (checksum(data) ^ Math.imul(buffer + 1, 0x27d4eb2f) ^ Math.imul(block + 1, 0x165667b1)) !==
-    expectedChecksum
-  )
-    throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} has an invalid checksum`)
-  return { buffer, block, data }
+function headerOf(chunk: Uint8Array) {
+  return CHUNK_HEADER.over(toWords(chunk.subarray(0, CHUNK_HEADER_BYTES)))
 }
 
 /** True if a snapshot chunk holds part of a pending backup restore (staging.ts) instead of table data. */
 export function isPendingRestoreChunk(chunk: Uint8Array): boolean {
-  return chunk[4] === PENDING_RESTORE_CHUNK_MARKER && chunk[5] === 0
+  return headerOf(chunk).region === PENDING_RESTORE_CHUNK_MARKER
 }
 
 /** Replaces the whole table with snapshot chunks, which must be added in order. */
@@ -181,25 +182,25 @@ export class SnapshotRestorer {
 
   constructor(store: Store) {
     this.store = store
-    this.tableBufferViews = store.memory.regions.map(({ words }) => bytesOf(words))
+    this.tableBufferViews = store.memory.regions.map(({ words }) => toBytes(words))
   }
 
   addChunk(bytes: Uint8Array): void {
-    const { buffer, block, data } = verifyAndDecodeChunk(bytes)
+    const { region, block, data } = verifyAndDecodeChunk(bytes)
     if (this.manifest === null) {
-      if (buffer !== FIRST_CHUNK_MARKER)
+      if (region !== FIRST_CHUNK_MARKER)
         throw new SnapshotDamaged('the first chunk of the snapshot is not its manifest')
       this.checkManifestAndClearTable(JSON.parse(new TextDecoder().decode(data)) as Manifest)
-    } else if (buffer === LAST_CHUNK_MARKER) {
+    } else if (region === LAST_CHUNK_MARKER) {
       if (block !== this.chunkCount)
         throw new SnapshotDamaged(`snapshot has ${this.chunkCount} chunks instead of ${block}`)
       this.hasSeenLastChunk = true
       return
     } else {
-      const view = this.tableBufferViews[buffer]
+      const view = this.tableBufferViews[region]
       if (view === undefined || block * 4 * BLOCK_WORDS + data.length > view.length)
-        throw new SnapshotDamaged(`snapshot chunk ${buffer}/${block} lies outside its buffer`)
-      if (buffer === CONTROL_REGION && block === 0) this.restoreControlBlock(data)
+        throw new SnapshotDamaged(`snapshot chunk ${region}/${block} lies outside its buffer`)
+      if (region === CONTROL_REGION && block === 0) this.restoreControlBlock(data)
       else view.set(data, block * 4 * BLOCK_WORDS)
     }
     this.chunkCount++
@@ -211,14 +212,14 @@ export class SnapshotRestorer {
    */
   private restoreControlBlock(data: Uint8Array): void {
     const { controlWords, capacity } = this.store
-    const words = new Int32Array(Uint8Array.from(data).buffer)
-    const control = CONTROL.at(memoryOf(words), 0)
+    const words = toWords(data)
+    const control = CONTROL.over(words)
     const { clusterVersion, shardSeqlock } = control
     capacity.assertReserved(control.grownMiB)
     control.clusterVersion = control.shardSeqlock = 0
     // Front ends load the denied networks once per sequence, so it must not appear before the networks do.
-    this.deniedNetworksSequence = words[CTRL_DENIED_NETWORKS_OFFSET]!
-    words[CTRL_DENIED_NETWORKS_OFFSET] = -2
+    this.deniedNetworksSequence = control.networksSeqlock
+    control.networksSeqlock = -2
     controlWords.set(words)
     Atomics.store(controlWords, CONTROL.offsets.shardSeqlock, shardSeqlock)
     Atomics.store(controlWords, CONTROL.offsets.clusterVersion, clusterVersion)
@@ -241,7 +242,7 @@ export class SnapshotRestorer {
       throw new SnapshotDamaged(`the snapshot is truncated after ${this.chunkCount} chunks`)
     // A snapshot from before the bootstrap record has no version.
     if (this.store.clusterVersion !== 0) ClusterVersionUnsupported.check(this.store.clusterVersion)
-    Atomics.store(this.store.controlWords, CTRL_DENIED_NETWORKS_OFFSET, this.deniedNetworksSequence)
+    Atomics.store(this.store.controlWords, CONTROL.offsets.networksSeqlock, this.deniedNetworksSequence)
     this.store.hashing.reloadHashKey()
     buildCredentialIndexes(this.store)
     buildAccessIndex(this.store)

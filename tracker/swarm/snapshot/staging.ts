@@ -6,22 +6,25 @@
 // A restore passes through the log so that it survives any member. An entry that only named a file would
 // stall the cluster if the member with that file failed.
 
-import { LOG_ENTRY_HEADER_WORDS } from '../entries/entry.ts'
+import { RESTORE_CHUNK_ENTRY } from '../records/entry.ts'
+import { uint53, words } from '../records/fields.ts'
+import {
+  copyRecord,
+  defineRecord,
+  toBytes,
+  toWords,
+  type ViewOf,
+  wordsAfter,
+  wordsOf,
+} from '../records/record.ts'
 import { encodeChunk, PENDING_RESTORE_CHUNK_MARKER, verifyAndDecodeChunk } from './snapshot.ts'
 
 /**
  * An unfinished backup restore is abandoned this long after its last chunk, in milliseconds of cluster time.
  */
 const STALLED_RESTORE_TIMEOUT_MS = 60_000
-/**
- * Number of words before the data in the log entry of a restore chunk: the entry header and the restore ID.
- */
-const CHUNK_HEADER_WORDS_IN_LOG = LOG_ENTRY_HEADER_WORDS + 2
-/**
- * Number of words before the data of a restore chunk in a snapshot: the restore ID and the cluster time of
- * the last chunk.
- */
-const CHUNK_HEADER_WORDS_IN_SNAPSHOT = 4
+/** In a snapshot, it comes before each staged chunk. */
+const STAGED_RESTORE = defineRecord({ restoreId: words(2), lastChunkAtMs: uint53 })
 
 /**
  * Returns the entry at `index` of this member's log, or null if it is missing. The result is valid until the
@@ -34,29 +37,24 @@ type StagedChunk = { readonly logIndex: number; words: Int32Array | null }
 export class RestoreStaging {
   private readonly readLog: ReadLog
   private stagedChunks: StagedChunk[] = []
-  private restoreIdLow = 0
-  private restoreIdHigh = 0
-  private lastChunkAtMs = 0
+  private readonly restore = STAGED_RESTORE.create()
 
   constructor(readLog: ReadLog) {
     this.readLog = readLog
   }
 
-  /** Stages the chunk in log entry `index`, whose words are w[0..n). */
-  stageChunk(logIndex: number, w: Int32Array, n: number, nowMs: number): void {
-    const number = w[LOG_ENTRY_HEADER_WORDS - 1]!
+  stageChunk(logIndex: number, entry: ViewOf<typeof RESTORE_CHUNK_ENTRY>, nowMs: number): void {
+    const { number, restoreId } = entry
     if (number === 0) this.clear()
-    else if (!this.hasAllChunksOfRestore(w[LOG_ENTRY_HEADER_WORDS]!, w[LOG_ENTRY_HEADER_WORDS + 1]!, number))
-      return
-    this.restoreIdLow = w[LOG_ENTRY_HEADER_WORDS]!
-    this.restoreIdHigh = w[LOG_ENTRY_HEADER_WORDS + 1]!
-    this.lastChunkAtMs = nowMs
-    this.stagedChunks.push({ logIndex, words: w.slice(CHUNK_HEADER_WORDS_IN_LOG, n) })
+    else if (!this.hasAllChunksOfRestore(restoreId, number)) return
+    this.restore.restoreId = restoreId
+    this.restore.lastChunkAtMs = nowMs
+    this.stagedChunks.push({ logIndex, words: wordsAfter(entry).slice() })
   }
 
   /** True if exactly `count` chunks of the given restore are staged. */
-  hasAllChunksOfRestore(low: number, high: number, count: number): boolean {
-    return count === this.stagedChunks.length && low === this.restoreIdLow && high === this.restoreIdHigh
+  hasAllChunksOfRestore(restoreId: Int32Array, count: number): boolean {
+    return count === this.stagedChunks.length && restoreId.join() === this.restore.restoreId.join()
   }
 
   clear(): void {
@@ -64,7 +62,8 @@ export class RestoreStaging {
   }
 
   clearIfTimedOut(nowMs: number): void {
-    if (this.stagedChunks.length > 0 && nowMs - this.lastChunkAtMs > STALLED_RESTORE_TIMEOUT_MS) this.clear()
+    if (this.stagedChunks.length > 0 && nowMs - this.restore.lastChunkAtMs > STALLED_RESTORE_TIMEOUT_MS)
+      this.clear()
   }
 
   /**
@@ -96,40 +95,22 @@ export class RestoreStaging {
       }
       const entry = this.readLog(logIndex)
       if (entry === null) throw new Error(`log entry ${logIndex} was compacted, but a restore still needs it`)
-      const copy = Uint8Array.from(entry)
-      yield new Int32Array(
-        copy.buffer,
-        CHUNK_HEADER_WORDS_IN_LOG * 4,
-        (copy.length >>> 2) - CHUNK_HEADER_WORDS_IN_LOG,
-      )
+      yield wordsAfter(RESTORE_CHUNK_ENTRY.over(toWords(entry)))
     }
   }
 
   /** Yields the currently staged chunks as snapshot chunks. More may be staged while they are read. */
   toSnapshotChunks(): Generator<Uint8Array> {
-    const head = [
-      this.restoreIdLow,
-      this.restoreIdHigh,
-      this.lastChunkAtMs,
-      Math.floor(this.lastChunkAtMs / 2 ** 32),
-    ]
     return this.encodeStagedChunks(
-      head,
+      toBytes(wordsOf(this.restore).slice()),
       this.stagedChunks.map((item) => ({ ...item })),
     )
   }
 
-  private *encodeStagedChunks(
-    head: readonly number[],
-    staged: readonly StagedChunk[],
-  ): Generator<Uint8Array> {
+  private *encodeStagedChunks(head: Uint8Array, staged: readonly StagedChunk[]): Generator<Uint8Array> {
     let number = 0
-    for (const item of this.readStagedChunks(staged)) {
-      const words = new Int32Array(CHUNK_HEADER_WORDS_IN_SNAPSHOT + item.length)
-      words.set(head)
-      words.set(item, CHUNK_HEADER_WORDS_IN_SNAPSHOT)
-      yield encodeChunk(PENDING_RESTORE_CHUNK_MARKER, number++, new Uint8Array(words.buffer))
-    }
+    for (const item of this.readStagedChunks(staged))
+      yield encodeChunk(PENDING_RESTORE_CHUNK_MARKER, number++, Buffer.concat([head, toBytes(item)]))
   }
 
   /**
@@ -137,11 +118,8 @@ export class RestoreStaging {
    * `toSnapshotChunks`.
    */
   stageFromSnapshotChunk(chunk: Uint8Array): void {
-    const { data } = verifyAndDecodeChunk(chunk)
-    const words = new Int32Array(Uint8Array.from(data).buffer)
-    this.restoreIdLow = words[0]!
-    this.restoreIdHigh = words[1]!
-    this.lastChunkAtMs = (words[2]! >>> 0) + words[3]! * 2 ** 32
-    this.stagedChunks.push({ logIndex: 0, words: words.subarray(CHUNK_HEADER_WORDS_IN_SNAPSHOT) })
+    const restore = STAGED_RESTORE.over(toWords(verifyAndDecodeChunk(chunk).data))
+    copyRecord(restore, this.restore)
+    this.stagedChunks.push({ logIndex: 0, words: wordsAfter(restore) })
   }
 }

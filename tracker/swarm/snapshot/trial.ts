@@ -7,12 +7,9 @@ import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import * as layout from '../table/layout.ts'
 import { writeSettings } from '../table/settings.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
 import { RESTORED_PARTS, SwarmBuilder } from './replace.ts'
-
-const { CTRL_HASH_KEY_OFFSET } = layout
 
 export class RestoreTrial {
   /** True if the chunks so far have a torrent that this shard does not serve. */
@@ -31,13 +28,10 @@ export class RestoreTrial {
   constructor(store: Store) {
     this.store = store
     this.trialTable = new Store(allocateTableBuffers({ ...store.limits, details: false }, true))
-    const { controlWords, hashing } = this.trialTable
-    controlWords[layout.CTRL_INDEX_LOG2_SIZE_OFFSET] = INITIAL_INDEX_LOG2_SIZE
-    controlWords.set(
-      store.controlWords.subarray(CTRL_HASH_KEY_OFFSET, CTRL_HASH_KEY_OFFSET + 4),
-      CTRL_HASH_KEY_OFFSET,
-    )
-    writeSettings(this.trialTable.control, store.settings)
+    const { control, hashing } = this.trialTable
+    control.indexLog2Size = INITIAL_INDEX_LOG2_SIZE
+    control.hashKey = store.control.hashKey
+    writeSettings(control, store.settings)
     hashing.reloadHashKey()
     this.builder = new SwarmBuilder(new TableWriter(this.trialTable))
   }
@@ -45,13 +39,13 @@ export class RestoreTrial {
   /** Adds the next chunk, which must be valid. */
   addChunk(chunk: Int32Array): void {
     const routes = new ShardRoutes(this.store)
-    this.builder.addChunk(chunk, (at) => {
-      const isServed = routes.servesInfoHash(chunk, at + 1)
+    this.builder.addChunk(chunk, (infoHash) => {
+      const isServed = routes.servesInfoHash(infoHash, 0)
       this.hasOtherSlots ||= !isServed
       const isStray =
-        !isServed && this.store.findTorrentOffset(chunk, at + 1) >= 0 && !routes.isLeftover(chunk, at + 1)
+        !isServed && this.store.findTorrentOffset(infoHash, 0) >= 0 && !routes.isLeftover(infoHash, 0)
       this.countStrayPeers(isStray)
-      return (isServed || isStray) && isTorrentAllowed(this.store, chunk, at + 1)
+      return (isServed || isStray) && isTorrentAllowed(this.store, infoHash, 0)
     })
   }
 

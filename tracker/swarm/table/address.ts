@@ -56,6 +56,13 @@ export function classifyIpv6Address(a0: number, a1: number, a2: number, a3: numb
   return PUBLIC_ADDRESS
 }
 
+/** Classifies the address at words[at], which has one word for IPv4 and four for IPv6. */
+export function classifyAddress(words: Int32Array, at: number, v6: boolean): number {
+  return v6
+    ? classifyIpv6Address(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!)
+    : classifyIpv4Address(words[at]!)
+}
+
 /** Formats an IPv4 address in dotted decimal. */
 function formatIpv4(word: number): string {
   return [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')

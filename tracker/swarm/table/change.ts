@@ -3,41 +3,46 @@
 // network byte order. tracker/swarm/queries/announce.ts classifies a record before it is logged, and
 // tracker/swarm/machine/apply.ts applies it afterwards.
 //
-// Layout in the ring (threads/ring.ts). Front ends write all words, but the log keeps some only with a flag:
-//   word 0      kind (bits 0-2), flags (bits 3-9), port (bits 16-31)
-//   word 1-4    address: IPv4 in word 1, IPv6 in words 1-4
-//   word 5-9    info_hash
-//   word 10     tag: 32-bit hash of (peer_id, key), 0 if there is no key
-//   word 11-15  peer_id                           (only with HAS_PEER_DETAILS_FLAG)
-//   word 16     key                               (only with HAS_PEER_DETAILS_FLAG)
-//   word 17-18  downloaded, 64 bits, big-endian   (only with HAS_PEER_DETAILS_FLAG)
-//   word 19-20  left, 64 bits, big-endian         (only with HAS_PEER_DETAILS_FLAG)
-//   word 21-22  uploaded, 64 bits, big-endian     (only with HAS_PEER_DETAILS_FLAG)
-//   word 23     number of the passkey or client key (only with HAS_PASSKEY_FLAG)
+// Front ends write all fields of a CHANGE. The log leaves out the unused words of an IPv4 address. It ends
+// the record before the peer details or before the passkey, unless their flags are set.
 //
 // STARTED_EVENT_FLAG is logged only together with HAS_PASSKEY_FLAG. A record with WEBSOCKET_PEER_FLAG also
 // has IPV6_FLAG. Its address and port are then the last 18 bytes of the peer_id, and its tag is the first
 // two.
 
 import { int32, words } from '../records/fields.ts'
-import { defineRecord } from '../records/record.ts'
+import { copyWords, defineRecord } from '../records/record.ts'
+import { INFO_HASH_WORDS, PEER_DETAILS } from '../records/torrent.ts'
 
-/** The byte totals have 64 bits in network order. Read them with `readUint64`. */
-const PEER_DETAILS = defineRecord({
-  peerId: words(5),
-  key: int32,
-  downloaded: words(2),
-  left: words(2),
-  uploaded: words(2),
-})
-
-/** The part of a change record that follows the address. It is the same in the ring and in the log. */
+/** The part of a change record that follows the address. It starts with the info_hash. */
 export const CHANGE_BODY = defineRecord({
-  infoHash: words(5),
+  infoHash: words(INFO_HASH_WORDS),
+  /** See `hashPeerIdentity`. */
   identityTag: int32,
   ...PEER_DETAILS.fields,
+  /** The number of the passkey or client key. */
   passkey: int32,
 })
+
+/** A change record in the ring (threads/ring.ts). */
+export const CHANGE = defineRecord({
+  /** The kind, the flags below, and the port in the high half. */
+  word0: int32,
+  address: words(4),
+  ...CHANGE_BODY.fields,
+})
+
+// Every announce reads and writes these fields, so they have constants.
+export const {
+  address: CHANGE_ADDRESS_OFFSET,
+  infoHash: CHANGE_INFO_HASH_OFFSET,
+  identityTag: CHANGE_IDENTITY_TAG_OFFSET,
+  peerId: CHANGE_PEER_DETAILS_OFFSET,
+  passkey: CHANGE_PASSKEY_OFFSET,
+} = CHANGE.offsets
+const ADDRESS = CHANGE.offsets.address
+const { peerId: DETAILS_IN_BODY, passkey: PASSKEY_IN_BODY } = CHANGE_BODY.offsets
+const FULL_BODY_WORDS = CHANGE_BODY.wordCount
 
 /**
  * Change record kind that stores or updates a peer. It is used when a peer joins, completes, changes its
@@ -58,7 +63,7 @@ export const SEEDER_FLAG = 8
 /** Change record flag: the announce has `event=completed` (BEP 3). */
 export const COMPLETED_EVENT_FLAG = 16
 export const IPV6_FLAG = 32
-/** Flag: the change record includes the peer_id, key and transfer totals (words 11-22). */
+/** Flag: the change record includes the peer_id, key and transfer totals. */
 export const HAS_PEER_DETAILS_FLAG = 64
 /**
  * The announce has event `started`. Used by front ends (`hasAnnounceEvent`) and by passkey accounting
@@ -76,16 +81,18 @@ export const WEBSOCKET_PEER_FLAG = 256
  */
 export const HAS_PASSKEY_FLAG = 512
 
-export const CHANGE_ADDRESS_OFFSET = 1
-export const CHANGE_INFO_HASH_OFFSET = 5
-export const CHANGE_IDENTITY_TAG_OFFSET = 10
-export const CHANGE_PEER_DETAILS_OFFSET = 11
-export const PEER_DETAIL_WORDS = 12
-export const CHANGE_PASSKEY_OFFSET = 23
+export function addressWordCount(v6: boolean): number {
+  return v6 ? 4 : 1
+}
 
 /** Returns the offset of the body of the logged change record at words[at]. */
 export function loggedBodyOffset(words: Int32Array, at: number): number {
-  return at + ((words[at]! & IPV6_FLAG) !== 0 ? 5 : 2)
+  return at + ADDRESS + addressWordCount(hasIpv6(words[at]!))
+}
+
+/** Returns the offset of the peer details of the logged change record at words[at], or -1 if it has none. */
+export function loggedDetailsOffset(words: Int32Array, at: number): number {
+  return (words[at]! & HAS_PEER_DETAILS_FLAG) === 0 ? -1 : loggedBodyOffset(words, at) + DETAILS_IN_BODY
 }
 
 /** Returns the port of a change record as a number. */
@@ -93,13 +100,31 @@ export function portOf(word0: number): number {
   return (word0 >>> 24) | ((word0 >>> 8) & 0xff00)
 }
 
+/** Returns the port of a change record in network byte order. */
+export function networkPortOf(word0: number): number {
+  return word0 >>> 16
+}
+
+/** Returns word 0 of a change record, without a kind. The port is in network byte order. */
+export function word0For(networkPort: number, v6: boolean, seeder: boolean): number {
+  return (networkPort << 16) | (v6 ? IPV6_FLAG : 0) | (seeder ? SEEDER_FLAG : 0)
+}
+
 /** Reads a 64-bit number in network order. Values above 2^53 lose precision. */
 export function readUint64(words: Int32Array, at: number): number {
   return toHostByteOrder(words[at]!) * 2 ** 32 + toHostByteOrder(words[at + 1]!)
 }
 
-function toHostByteOrder(word: number): number {
+export function toHostByteOrder(word: number): number {
   return ((word << 24) | ((word & 0xff00) << 8) | ((word >>> 8) & 0xff00) | (word >>> 24)) >>> 0
+}
+
+export function hasIpv6(word0: number): boolean {
+  return (word0 & IPV6_FLAG) !== 0
+}
+
+export function isSeeder(word0: number): boolean {
+  return (word0 & SEEDER_FLAG) !== 0
 }
 
 export function isLeave(word0: number): boolean {
@@ -121,7 +146,7 @@ export function hasAnnounceEvent(word0: number): boolean {
 
 /** True if the announce has port 0, so that nobody can connect to its client and no peer is stored. */
 export function hasPortZero(word0: number): boolean {
-  return word0 >>> 16 === 0 && !isWebPeer(word0)
+  return networkPortOf(word0) === 0 && !isWebPeer(word0)
 }
 
 /** Returns the first three bytes of a peer_id, which name its client (BEP 20), from its first word. */
@@ -134,17 +159,14 @@ export function clientCodes(...prefixes: string[]): number[] {
   return prefixes.map((text) => text.charCodeAt(0) | (text.charCodeAt(1) << 8) | (text.charCodeAt(2) << 16))
 }
 
-/**
- * Returns the size of a change record in the Raft log, in 32-bit words: word 0, address (1 or 4), info_hash
- * (5), identity tag (1), peer details (0 or 12) and passkey number (0 or 1).
- */
+/** Returns the size of a change record in the Raft log, in 32-bit words. */
 export function loggedRecordWordCount(word0: number): number {
-  return (
-    7 +
-    ((word0 & IPV6_FLAG) !== 0 ? 4 : 1) +
-    ((word0 & HAS_PEER_DETAILS_FLAG) !== 0 ? PEER_DETAIL_WORDS : 0) +
-    ((word0 & HAS_PASSKEY_FLAG) !== 0 ? 1 : 0)
-  )
+  return ADDRESS + addressWordCount(hasIpv6(word0)) + loggedBodyWordCount(word0)
+}
+
+function loggedBodyWordCount(word0: number): number {
+  const withoutPasskey = (word0 & HAS_PEER_DETAILS_FLAG) === 0 ? DETAILS_IN_BODY : PASSKEY_IN_BODY
+  return (word0 & HAS_PASSKEY_FLAG) === 0 ? withoutPasskey : FULL_BODY_WORDS
 }
 
 /**
@@ -153,19 +175,10 @@ export function loggedRecordWordCount(word0: number): number {
  */
 export function copyRecordToLogFormat(from: Int32Array, at: number, to: Int32Array, out: number): number {
   const word0 = from[at]!
-  let o = out
-  to[o++] = (word0 & HAS_PASSKEY_FLAG) !== 0 ? word0 : word0 & ~STARTED_EVENT_FLAG
-  to[o++] = from[at + 1]!
-  if ((word0 & IPV6_FLAG) !== 0) {
-    to[o++] = from[at + 2]!
-    to[o++] = from[at + 3]!
-    to[o++] = from[at + 4]!
-  }
-  for (let i = CHANGE_INFO_HASH_OFFSET; i <= CHANGE_IDENTITY_TAG_OFFSET; i++) to[o++] = from[at + i]!
-  if ((word0 & HAS_PEER_DETAILS_FLAG) !== 0)
-    for (let i = 0; i < PEER_DETAIL_WORDS; i++) to[o++] = from[at + CHANGE_PEER_DETAILS_OFFSET + i]!
-  if ((word0 & HAS_PASSKEY_FLAG) !== 0) to[o++] = from[at + CHANGE_PASSKEY_OFFSET]!
-  return o - out
+  to[out] = (word0 & HAS_PASSKEY_FLAG) !== 0 ? word0 : word0 & ~STARTED_EVENT_FLAG
+  copyWords(from, at + ADDRESS, to, out + ADDRESS, addressWordCount(hasIpv6(word0)))
+  copyWords(from, at + CHANGE_INFO_HASH_OFFSET, to, loggedBodyOffset(to, out), loggedBodyWordCount(word0))
+  return loggedRecordWordCount(word0)
 }
 
 /**

@@ -1,13 +1,14 @@
 // Allocator for the directories of the extendible hash tables that hold the peers of large swarms. It hands
 // out ranges of 2^n words from one array and keeps a free list per size.
 
+import type { Control } from '../records/control.ts'
 import type { TableCapacity } from './capacity.ts'
-import { CTRL_DIRECTORY_FREE_LISTS_OFFSET, CTRL_DIRECTORY_HIGH_WATER_OFFSET } from './layout.ts'
 import type { Region, TableMemory } from './memory.ts'
 
 export class DirectoryAllocator {
   readonly directoryWords: Int32Array<SharedArrayBuffer>
-  private readonly controlWords: Int32Array
+  private readonly control: Control
+  private readonly freeLists: Int32Array
   private readonly capacity: TableCapacity
   private readonly region: Region
 
@@ -17,32 +18,44 @@ export class DirectoryAllocator {
       usedWords: () => memory.control.directoryHighWater,
     })
     this.directoryWords = this.region.words
-    this.controlWords = memory.control.memory.words
+    this.control = memory.control
+    this.freeLists = memory.control.directoryFreeLists
     this.capacity = memory.capacity
   }
 
   /** Allocates 2^bits uninitialized words and returns their offset, or -1 if the array is full. */
   allocate(bits: number): number {
-    const head = CTRL_DIRECTORY_FREE_LISTS_OFFSET + bits
-    const free = this.controlWords[head]! - 1
+    const free = this.freeLists[bits]! - 1
     if (free >= 0) {
-      this.controlWords[head] = this.directoryWords[free]!
+      this.freeLists[bits] = this.directoryWords[free]!
       return free
     }
-    const top = this.controlWords[CTRL_DIRECTORY_HIGH_WATER_OFFSET]!
+    const top = this.control.directoryHighWater
     if (top + 2 ** bits > this.capacity.limits.directoryWords) return -1
-    this.controlWords[CTRL_DIRECTORY_HIGH_WATER_OFFSET] = top + 2 ** bits
+    this.control.directoryHighWater = top + 2 ** bits
     return top
   }
 
   free(offset: number, bits: number): void {
-    this.copyBeforeWrite(offset, 1)
-    const head = CTRL_DIRECTORY_FREE_LISTS_OFFSET + bits
-    this.directoryWords[offset] = this.controlWords[head]!
-    this.controlWords[head] = offset + 1
+    this.fill(offset, 1, this.freeLists[bits]!)
+    this.freeLists[bits] = offset + 1
   }
 
-  copyBeforeWrite(offset: number, count: number): void {
+  fill(offset: number, count: number, page: number): void {
     this.region.copyBeforeWrite(offset, count)
+    this.directoryWords.fill(page, offset, offset + count)
+  }
+
+  /**
+   * Replaces a directory with one that has each slot twice. Returns its offset, or -1 if there is no room.
+   */
+  double(offset: number, bits: number): number {
+    const doubled = this.allocate(bits + 1)
+    if (doubled < 0) return -1
+    this.region.copyBeforeWrite(doubled, 2 << bits)
+    for (let i = 0; i < 2 << bits; i++)
+      this.directoryWords[doubled + i] = this.directoryWords[offset + (i >> 1)]!
+    this.free(offset, bits)
+    return doubled
   }
 }

@@ -14,18 +14,14 @@ import {
 } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import { Announcer } from '../queries/announce.ts'
+import { TORRENT } from '../records/torrent.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { DENY_LIST, isTorrentAllowed } from './access.ts'
 import { IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
 import { MAX_CLUSTER_VERSION, MIN_CLUSTER_VERSION } from './cluster-version.ts'
-import { peerSetLayoutOf, peerSetSizeOf } from './family.ts'
 import { mixWordIntoHash } from './hashing.ts'
-import {
-  CTRL_INDEX_LOG2_SIZE_OFFSET,
-  IPV4_LEECHER_SET_OFFSET,
-  TORRENT_RECORD_WORDS,
-  tableLimitsForMemory,
-} from './layout.ts'
+import { tableLimitsForMemory } from './layout.ts'
+import { depthOfSet } from './peer-set.ts'
 import { DEFAULT_SETTINGS } from './settings.ts'
 import { allocateTableBuffers, Store } from './store.ts'
 
@@ -84,15 +80,14 @@ class HashingHarness {
   /** Returns the maximum and mean number of index probes needed to find each torrent. */
   indexProbeStats(): { max: number; mean: number } {
     const { store } = this
-    const base = 2 ** store.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!
+    const base = 2 ** store.control.indexLog2Size
     let max = 0
     let sum = 0
     let count = 0
     for (let slot = 0; slot < base; slot++) {
       const entry = store.torrentIndex[base + slot]!
       if (entry <= 0) continue
-      const homeSlot =
-        store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT_RECORD_WORDS) & (base - 1)
+      const homeSlot = store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT.wordCount) & (base - 1)
       const probes = ((slot - homeSlot) & (base - 1)) + 1
       max = Math.max(max, probes)
       sum += probes
@@ -104,15 +99,11 @@ class HashingHarness {
   /** Returns the directory depth of a swarm's leecher set. */
   leecherDirectoryDepth(hash: readonly number[]): number {
     const k = this.store.findTorrentOffset(Int32Array.from(hash), 0)
-    return Math.max(0, peerSetLayoutOf(this.store.torrentRecords[k + IPV4_LEECHER_SET_OFFSET + 1]!) - 32)
+    return Math.max(0, depthOfSet(this.store.torrentRecords, this.store.pairOffsetOf(k, false)))
   }
 
   ipv4LeecherCount(hash: readonly number[]): number {
-    return peerSetSizeOf(
-      this.store.torrentRecords[
-        this.store.findTorrentOffset(Int32Array.from(hash), 0) + IPV4_LEECHER_SET_OFFSET + 1
-      ]!,
-    )
+    return this.store.torrentAt(this.store.findTorrentOffset(Int32Array.from(hash), 0)).ipv4.leechers.size
   }
 
   /** Returns the counts and all peers of a swarm, as a client would receive them. */
@@ -221,7 +212,7 @@ test('finds access list entries of any pattern within a few probes', () => {
         accessIndex[(store.hashInfoHash(Int32Array.from(hash), 0) >>> 1) % buffers.bootstrapLimits.access]!
       for (
         probeCount++;
-        link !== 0 && hash.some((w, j) => accessRecords[(link - 1) * 6 + j] !== w);
+        link !== 0 && hash.some((w, j) => accessRecords.read(link - 1).infoHash[j] !== w);
         probeCount++
       )
         link = accessIndex[buffers.bootstrapLimits.access + link - 1]!

@@ -5,8 +5,6 @@
 // Faster keyed hashes are not safe here. MurmurHash has collisions that do not depend on the key, and
 // universal hashing does not resist an attacker who measures response times.
 
-import { CTRL_CLUSTER_VERSION_OFFSET, CTRL_HASH_KEY_OFFSET } from './layout.ts'
-
 /** Mixes one word into the hash `h`. It is fast, but does not resist chosen collisions. */
 export function mixWordIntoHash(h: number, word: number): number {
   let x = Math.imul(h ^ word, 0x85ebca6b)
@@ -15,7 +13,8 @@ export function mixWordIntoHash(h: number, word: number): number {
 }
 
 export class Hashing {
-  declare private readonly controlWords: Int32Array
+  declare private readonly key: Int32Array
+  declare private readonly sharedVersion: Int32Array
   /**
    * The cluster version when the hash key was last loaded from shared memory, or -1 if it has not been
    * loaded.
@@ -37,8 +36,10 @@ export class Hashing {
   private cachedIdentityTag = 0
   private cachedIdentityTagHash = 0
 
-  constructor(control: Int32Array) {
-    this.controlWords = control
+  /** `key` is read again whenever the first word of `sharedVersion` has changed. */
+  constructor(key: Int32Array, sharedVersion: Int32Array = new Int32Array(1)) {
+    this.key = key
+    this.sharedVersion = sharedVersion
   }
 
   /**
@@ -46,25 +47,24 @@ export class Hashing {
    * bootstrap, which stores the key and then the version.
    */
   reloadHashKey(): void {
-    const c = this.controlWords
-    this.clusterVersion = c[CTRL_CLUSTER_VERSION_OFFSET]!
+    this.clusterVersion = this.sharedVersion[0]!
     this.cachedPeerPort = -1
     this.cachedIdentityTag = 0
-    this.sipKey0 = c[CTRL_HASH_KEY_OFFSET]!
-    this.sipKey1 = c[CTRL_HASH_KEY_OFFSET + 1]!
-    this.sipKey2 = c[CTRL_HASH_KEY_OFFSET + 2]!
-    this.sipKey3 = c[CTRL_HASH_KEY_OFFSET + 3]!
+    this.sipKey0 = this.key[0]!
+    this.sipKey1 = this.key[1]!
+    this.sipKey2 = this.key[2]!
+    this.sipKey3 = this.key[3]!
   }
 
   /** Hashes the info_hash at words[at]. */
   hashInfoHash(words: Int32Array, at: number): number {
-    if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
+    if (this.clusterVersion !== this.sharedVersion[0]) this.reloadHashKey()
     return this.halfSipHash(words, at, 5)
   }
 
   /** Hashes an IPv4 peer to an unsigned 32-bit number. */
   hashIpv4Peer(address: number, port: number): number {
-    if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
+    if (this.clusterVersion !== this.sharedVersion[0]) this.reloadHashKey()
     if (address !== this.cachedPeerAddress || port !== this.cachedPeerPort) {
       this.scratch[0] = this.cachedPeerAddress = address
       this.scratch[1] = this.cachedPeerPort = port
@@ -77,7 +77,7 @@ export class Hashing {
   hashUint16s(units: Uint16Array, at: number, length: number): number {
     const head = units[at]! | (units[at + 1]! << 16)
     if (length === 3) return this.hashIpv4Peer(head, units[at + 2]!)
-    if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
+    if (this.clusterVersion !== this.sharedVersion[0]) this.reloadHashKey()
     const { scratch: words } = this
     if (length === 2 && head !== 0) {
       if (head !== this.cachedIdentityTag) {
@@ -96,7 +96,7 @@ export class Hashing {
 
   /** Hashes `n` words starting at words[at]. */
   hashWords(words: Int32Array, at: number, n: number): number {
-    if (this.clusterVersion !== this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]) this.reloadHashKey()
+    if (this.clusterVersion !== this.sharedVersion[0]) this.reloadHashKey()
     return this.halfSipHash(words, at, n)
   }
 

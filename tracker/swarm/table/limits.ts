@@ -13,10 +13,10 @@ export const tableLimitsSchema = v.object({
   directoryWords: count,
   /** Maximum number of entries in both access lists together. */
   access: count,
-  /** Number of 64-byte blocks for published torrent metadata. Read it with `publicationBlockCapacity`. */
-  publications: v.exactOptional(count),
-  /** Number of lines in the feed of a large table. Read it with `transferFeedCapacity`. */
-  feedLines: v.exactOptional(count),
+  /** Number of 64-byte blocks for published torrent metadata. */
+  publications: count,
+  /** Number of lines that the transfer feed retains, and so does the feed of presence. A power of two. */
+  feedLines: count,
   /** If true, stores peer_id, key and transfer totals for each peer, which takes 48 more bytes. */
   details: flag,
 })

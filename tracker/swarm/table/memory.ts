@@ -43,7 +43,7 @@ export class TableMemory {
     const { words } = this.claimRegion('control', { capacityWords: wordCount, usedWords: wordCount })
     this.control = CONTROL.at(memoryOf(words), 0)
     this.capacity = new TableCapacity(buffers, this.control)
-    this.hashing = new Hashing(words)
+    this.hashing = new Hashing(this.control.hashKey, words.subarray(CONTROL.offsets.clusterVersion))
     this.unclaimedStates = this.control.tableStates
   }
 

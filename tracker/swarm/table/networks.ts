@@ -4,40 +4,34 @@
 
 import { compareNetworks, splitNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
+import { DENIED_NETWORK } from '../records/access.ts'
+import { CONTROL } from '../records/control.ts'
+import { toBytes, toWords } from '../records/record.ts'
 import type { AccessList, AccessOperation } from './access.ts'
-import { CTRL_DENIED_NETWORKS_OFFSET, DENIED_NETWORK_WORDS, MAX_DENIED_NETWORKS } from './layout.ts'
+import { MAX_DENIED_NETWORKS } from './layout.ts'
 import type { Store } from './store.ts'
 
-/**
- * Control words at CTRL_DENIED_NETWORKS_OFFSET: seqlock sequence (odd while being written), number of rows,
- * active flag, revision.
- */
-const SEQLOCK_OFFSET = CTRL_DENIED_NETWORKS_OFFSET
-const NETWORK_COUNT_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 1
-export const NETWORKS_ACTIVE_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 2
-export const NETWORKS_REVISION_OFFSET = CTRL_DENIED_NETWORKS_OFFSET + 3
+const SEQLOCK = CONTROL.offsets.networksSeqlock
 /** Identifies the list of denied networks, as ALLOW_LIST and DENY_LIST identify the info_hash lists. */
 export const DENIED_NETWORKS_LIST = 3
 export type AccessOrNetworkList = AccessList | typeof DENIED_NETWORKS_LIST
 
-export function deniedNetworksStatus({ controlWords }: Store) {
+export function deniedNetworksStatus({ control, deniedNetworks }: Store) {
   return {
-    active: controlWords[NETWORKS_ACTIVE_OFFSET] === 1,
-    entries: controlWords[NETWORK_COUNT_OFFSET]!,
-    revision: controlWords[NETWORKS_REVISION_OFFSET]! >>> 0,
+    active: control.areNetworksDenied,
+    entries: deniedNetworks.state.count,
+    revision: control.networksRevision,
   }
 }
 
 /** Returns the denied networks, sorted, with 20 bytes each. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {
-    const sequence = Atomics.load(store.controlWords, SEQLOCK_OFFSET)
+    const sequence = Atomics.load(store.controlWords, SEQLOCK)
     if ((sequence & 1) === 1) continue
-    const rows = new Uint8Array(store.regions.deniedNetworks.words.buffer).slice(
-      0,
-      store.controlWords[NETWORK_COUNT_OFFSET]! * DENIED_NETWORK_WORDS * 4,
-    )
-    if (Atomics.load(store.controlWords, SEQLOCK_OFFSET) !== sequence) continue
+    const { region, state } = store.deniedNetworks
+    const rows = toBytes(region.words.slice(0, state.count * DENIED_NETWORK.wordCount))
+    if (Atomics.load(store.controlWords, SEQLOCK) !== sequence) continue
     return splitNetworks(rows)
   }
 }
@@ -52,32 +46,25 @@ export function changeDeniedNetworks(
   revision: number,
   networks: Uint8Array,
 ): boolean {
-  const { controlWords } = store
-  const now = controlWords[NETWORKS_REVISION_OFFSET]! >>> 0
+  const { control, controlWords, deniedNetworks: table } = store
+  const now = control.networksRevision
   if (revision !== 0 && revision <= now) return false
   const rows = new Map<string, Uint8Array>()
   const keep = operation === 'add' || operation === 'remove'
   for (const row of keep ? deniedNetworks(store) : []) rows.set(row.join(), row)
-  for (let at = 0; at + 20 <= networks.length; at += 20) {
-    const row = networks.slice(at, at + 20)
+  for (const row of splitNetworks(networks)) {
     if (operation === 'remove') rows.delete(row.join())
     else if (operation !== 'off') rows.set(row.join(), row)
   }
   if (rows.size > MAX_DENIED_NETWORKS) return false
   const sorted = [...rows.values()].sort((a, b) => compareNetworks(a, b, 0))
-  const bytes = new Uint8Array(store.regions.deniedNetworks.words.buffer)
-  const end = Math.max(sorted.length, controlWords[NETWORK_COUNT_OFFSET]!) * 20
-  store.regions.deniedNetworks.copyBeforeWrite(0, end / 4)
-  Atomics.add(controlWords, SEQLOCK_OFFSET, 1)
-  bytes.fill(0, sorted.length * 20, end)
-  sorted.forEach((row, i) => {
-    bytes.set(row, i * 20)
-  })
-  controlWords[NETWORK_COUNT_OFFSET] = sorted.length
-  controlWords[NETWORKS_ACTIVE_OFFSET] =
-    operation === 'off' || (operation === 'remove' && sorted.length === 0) ? 0 : 1
-  controlWords[NETWORKS_REVISION_OFFSET] = revision === 0 ? now + 1 : revision
-  Atomics.add(controlWords, SEQLOCK_OFFSET, 1)
+  Atomics.add(controlWords, SEQLOCK, 1)
+  for (const [i, row] of sorted.entries()) table.editAt(i).network = toWords(row)
+  for (let i = sorted.length; i < table.state.count; i++) table.clear(table.read(i))
+  table.state.count = sorted.length
+  control.areNetworksDenied = operation !== 'off' && (operation !== 'remove' || sorted.length > 0)
+  control.networksRevision = revision || now + 1
+  Atomics.add(controlWords, SEQLOCK, 1)
   return true
 }
 
@@ -93,7 +80,7 @@ export class DeniedNetworks extends NetworkSet {
   }
 
   reloadIfChanged(): void {
-    const sequence = Atomics.load(this.store.controlWords, SEQLOCK_OFFSET)
+    const sequence = Atomics.load(this.store.controlWords, SEQLOCK)
     // The sequence is negative while a snapshot is being installed.
     if (sequence === this.loadedSeqlockValue || sequence < 0 || (sequence & 1) === 1) return
     this.load(deniedNetworks(this.store))

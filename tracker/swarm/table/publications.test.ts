@@ -10,13 +10,7 @@ import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER } from './change.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
-import {
-  CTRL_METADATA_FREE_LIST_OFFSET,
-  CTRL_METADATA_HIGH_WATER_OFFSET,
-  CTRL_PUBLISHED_COUNT_OFFSET,
-  TORRENT_RECORD_WORDS,
-  tableLimitsForMemory,
-} from './layout.ts'
+import { tableLimitsForMemory } from './layout.ts'
 import type { TableLimits } from './limits.ts'
 import {
   encodePublicationRecord,
@@ -135,11 +129,7 @@ test('a torrent keeps its first metadata unless a token holder replaces it, and 
           withZeroPublishTime(findPublication(world.store, n)),
           model.has(n) ? { ...model.get(n)!, publishedSeconds: 0 } : null,
         )
-      assert.equal(world.store.controlWords[CTRL_PUBLISHED_COUNT_OFFSET], model.size)
-      assert.equal(
-        countUsedAndFreeBlocks(world.store),
-        world.store.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET],
-      )
+      assert.equal(countUsedAndFreeBlocks(world.store), world.store.publicationBlocks.state.highWater)
     }),
   )
 })
@@ -148,16 +138,17 @@ test('a torrent keeps its first metadata unless a token holder replaces it, and 
 function countUsedAndFreeBlocks(store: Store): number {
   const seen = new Set<number>()
   const walk = (first: number): void => {
-    for (let at = first; at > 0; at = store.publicationBlocks[(at - 1) * TORRENT_RECORD_WORDS]!) {
+    for (let at = first; at > 0; at = store.publicationBlocks.read(at - 1).next) {
       assert.ok(!seen.has(at), `block ${at - 1} is allocated twice`)
       seen.add(at)
     }
   }
   for (let n = 0; n <= 12; n++) {
     const k = store.findTorrentOffset(new Int32Array(infoHashOf(n).buffer), 0)
-    if (k >= 0) walk(store.torrentRecords[k + 15]!)
+    if (k >= 0) walk(store.torrentAt(k).publicationLink)
   }
-  walk(store.controlWords[CTRL_METADATA_FREE_LIST_OFFSET]!)
+  assert.equal(seen.size, store.publicationBlocks.state.count)
+  walk(store.publicationBlocks.state.firstFree)
   return seen.size
 }
 
@@ -188,21 +179,10 @@ test('snapshots and backups contain the publications as of the start of the snap
   assert.deepEqual(findPublication(restored, 1), findPublication(copy, 1))
 })
 
-test('a table with the limits of an old backup has space for publications and restores its snapshots', () => {
-  const { publications: _, ...older } = tableLimitsForMemory(8 << 20, false)
-  const { store } = createBootstrappedTable(older)
-  assert.ok(store.publicationBlocks.length > 0)
-  const copy = new Store(allocateTableBuffers(older, true))
-  const restorer = new SnapshotRestorer(copy)
-  for (const chunk of takeSnapshot(store).chunks()) restorer.addChunk(chunk)
-  restorer.finish()
-  assert.equal(tableChecksum(copy), tableChecksum(store))
-})
-
 test('rejects publishing a torrent with an empty name or a name of 256 bytes', async () => {
   const [any] = (await fc.sample(arbitraryMetadata, { numRuns: 1, seed: 2 })) as [Metadata]
   for (const name of ['', 'a'.repeat(256), 'é'.repeat(128)])
     assert.throws(() => encodePublicationRecord(infoHashOf(1), { ...any, name }), RangeError)
   const longest = encodePublicationRecord(infoHashOf(1), { ...any, name: 'a'.repeat(255) })
-  assert.equal(longest.length, publicationRecordWordCount(longest[0]!))
+  assert.equal(longest.length, publicationRecordWordCount(longest, 0))
 })

@@ -15,8 +15,8 @@ import {
   entryKind,
   settingsEntry,
 } from '../entries/entry.ts'
-import { clusterIdOf, EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../machine/apply.ts'
-import { ANNOUNCE_DENIED, ANNOUNCE_NEEDS_COMMIT, ANNOUNCE_NO_UPDATE, Announcer } from '../queries/announce.ts'
+import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../machine/apply.ts'
+import { Announcer } from '../queries/announce.ts'
 import {
   type AccessOperation,
   ALLOW_LIST,
@@ -103,11 +103,11 @@ function readBootstrapRecord(data: Uint8Array): BootstrapRecord | null {
 
 test('applies only the first bootstrap record', () => {
   const w = createBootstrappedTable()
-  assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
+  assert.equal(w.store.clusterId, w.bootstrapRecord.clusterId)
   assert.deepEqual(readBootstrapRecord(bootstrapEntry(w.bootstrapRecord)), w.bootstrapRecord)
   assert.equal(readBootstrapRecord(buildBatchEntry(1, [])), null)
   w.apply.apply(bootstrapEntry({ ...w.bootstrapRecord, clusterId: '0'.repeat(32) }))
-  assert.equal(clusterIdOf(w.store), w.bootstrapRecord.clusterId)
+  assert.equal(w.store.clusterId, w.bootstrapRecord.clusterId)
 })
 
 test('updates settings individually and ignores an invalid update', () => {
@@ -181,27 +181,27 @@ test('the deny list overrides the allow list, old list revisions are ignored, an
     buildBatchEntry(1, [buildChangeRecord(1, 1), buildChangeRecord(2, 1), buildChangeRecord(2, 2)], 1000),
   )
   w.apply.apply(accessListChangeEntry(DENY_LIST, 'replace', 4, testInfoHashBytes(2, 9)))
-  assert.equal(classify(1), ANNOUNCE_NEEDS_COMMIT)
-  assert.equal(classify(2), ANNOUNCE_DENIED)
+  assert.equal(classify(1), 'needs commit')
+  assert.equal(classify(2), 'denied')
   w.apply.apply(buildBatchEntry(2, [buildChangeRecord(2, 3)], 2000))
   assert.equal(w.store.readCounter('changes_denied'), 1)
   assert.equal(w.store.peerCount, 1, 'the sweep has emptied the denied swarm')
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 1, testInfoHashBytes(1, 2)))
-  assert.equal(classify(1), ANNOUNCE_NEEDS_COMMIT)
-  assert.equal(classify(2), ANNOUNCE_DENIED, 'deny wins')
-  assert.equal(classify(3), ANNOUNCE_DENIED, 'not on the allow list')
+  assert.equal(classify(1), 'needs commit')
+  assert.equal(classify(2), 'denied', 'deny wins')
+  assert.equal(classify(3), 'denied', 'not on the allow list')
   w.apply.apply(accessListChangeEntry(DENY_LIST, 'remove', 0, testInfoHashBytes(2, 9)))
-  assert.equal(classify(2), ANNOUNCE_NEEDS_COMMIT)
+  assert.equal(classify(2), 'needs commit')
   assert.deepEqual(accessListStatus(w.store, DENY_LIST), { active: false, entries: 0, revision: 5 })
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 1, testInfoHashBytes(7)))
-  assert.equal(classify(7), ANNOUNCE_DENIED, 'an old revision is ignored')
+  assert.equal(classify(7), 'denied', 'an old revision is ignored')
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'add', 2, testInfoHashBytes(7)))
-  assert.equal(classify(7), ANNOUNCE_NEEDS_COMMIT)
+  assert.equal(classify(7), 'needs commit')
   assert.equal(listedRecords(w.store, ALLOW_LIST).length, 3)
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 3, testInfoHashBytes()))
-  assert.equal(classify(1), ANNOUNCE_DENIED, 'an empty allow list allows nothing')
+  assert.equal(classify(1), 'denied', 'an empty allow list allows nothing')
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'off', 4, testInfoHashBytes()))
-  assert.equal(classify(3), ANNOUNCE_NEEDS_COMMIT)
+  assert.equal(classify(3), 'needs commit')
 })
 
 test('access lists match a set model under random operations and never exceed their limit', async () => {
@@ -349,7 +349,7 @@ test('returns peers with private IP addresses only to clients with one, unless a
   another[1] = 0x09080808
   w.apply.apply(buildBatchEntry(1, [inside, outside, another]))
   const seen = (client: Int32Array) => {
-    assert.equal(announcer.announce(client, 0, 50, 1, out, 0), ANNOUNCE_NO_UPDATE)
+    assert.equal(announcer.announce(client, 0, 50, 1, out, 0), 'no update')
     return Array.from({ length: announcer.ipv4PeersWritten }, (_, i) => out[i * 3 + 2]).sort()
   }
   assert.deepEqual(seen(inside), [2, 3])
@@ -367,11 +367,11 @@ test('ignores `event=stopped` from a peer that is unknown or was already removed
   )
   assert.equal(
     announcer.announce(buildChangeRecord(1, 9, KIND_REMOVE_PEER), 0, 50, 1, out, 0),
-    ANNOUNCE_NEEDS_COMMIT,
+    'needs commit',
   )
   assert.equal(
     announcer.announce(buildChangeRecord(1, 2, KIND_REMOVE_PEER), 0, 50, 1, out, 0),
-    ANNOUNCE_NEEDS_COMMIT,
+    'needs commit',
   )
   w.apply.apply(
     buildBatchEntry(2, [

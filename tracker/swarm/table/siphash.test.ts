@@ -5,8 +5,9 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { CONNECTION_ID_WINDOW_MS, ConnectionIds } from '../credentials/connection-id.ts'
+import { CONTROL } from '../records/control.ts'
 import { Hashing } from './hashing.ts'
-import { CTRL_CONNECTION_ID_KEYS_OFFSET, CTRL_HASH_KEY_OFFSET, tableLimitsForMemory } from './layout.ts'
+import { tableLimitsForMemory } from './layout.ts'
 import { allocateTableBuffers, Store } from './store.ts'
 
 function rotateLeft(x: number, by: number): number {
@@ -54,8 +55,8 @@ test('the optimized hashes match the reference implementation', () => {
   for (let round = 0; round < 2000; round++) {
     const words = Int32Array.from({ length: 9 }, () => (rng.chance(0.1) ? 0 : rng.nextUint32() | 0))
     const key = Array.from({ length: 4 }, () => rng.nextUint32() | 0)
-    controlWords.set(key, CTRL_HASH_KEY_OFFSET)
-    const hashing = new Hashing(controlWords)
+    controlWords.set(key, CONTROL.offsets.hashKey)
+    const hashing = new Hashing(store.control.hashKey)
     const at = rng.below(5)
     assert.equal(hashing.hashInfoHash(words, at), referenceHalfSipHash(key, [...words.subarray(at, at + 5)]))
     const port = rng.below(65536)
@@ -64,16 +65,16 @@ test('the optimized hashes match the reference implementation', () => {
     assert.equal(hashing.hashUint16s(units, 2, 4), referenceHalfSipHash(key, [words[1]!, words[2]!]) >>> 0)
     assert.equal(hashing.hashUint16s(units, 0, 3), referenceHalfSipHash(key, [words[0]!, units[2]!]) >>> 0)
 
-    controlWords.set(key, CTRL_CONNECTION_ID_KEYS_OFFSET)
+    controlWords.set(key, CONTROL.offsets.connectionIdKey)
     const window = rng.below(1 << 20)
-    controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4] = window + (rng.chance(0.5) ? 0 : 1)
+    controlWords[CONTROL.offsets.connectionIdKeyWindow] = window + (rng.chance(0.5) ? 0 : 1)
     store.control.timeMs = window * CONNECTION_ID_WINDOW_MS
     const ids = new ConnectionIds(store)
     const [a0, a1, a2, a3] = [...words] as [number, number, number, number]
     for (const rest of [[], [a1, a2, a3 === 0 ? 1 : a3]]) {
       const [b1 = 0, b2 = 0, b3 = 0] = rest
       const pair =
-        controlWords[CTRL_CONNECTION_ID_KEYS_OFFSET + 4]! <= window ? key.slice(0, 2) : key.slice(2)
+        controlWords[CONTROL.offsets.connectionIdKeyWindow]! <= window ? key.slice(0, 2) : key.slice(2)
       const [v0, v1, v2, v3] = referenceSipHashState([...pair, ...pair], [a0, ...rest, window])
       ids.generateForAddress(a0, b1, b2, b3)
       assert.deepEqual(
@@ -89,9 +90,9 @@ test('the optimized hashes match the reference implementation', () => {
 test('hash values match those in existing data directories and snapshots', () => {
   const store = new Store(allocateTableBuffers(tableLimitsForMemory(64 << 20, false), true))
   const { controlWords } = store
-  for (const at of [CTRL_HASH_KEY_OFFSET, CTRL_CONNECTION_ID_KEYS_OFFSET])
+  for (const at of [CONTROL.offsets.hashKey, CONTROL.offsets.connectionIdKey])
     controlWords.set([0x03020100, 0x07060504, 0x0b0a0908, 0x0f0e0d0c], at)
-  const hashing = new Hashing(controlWords)
+  const hashing = new Hashing(store.control.hashKey)
   assert.equal(hashing.hashInfoHash(Int32Array.of(1, 2, 3, 4, 5), 0), 525641609)
   assert.equal(hashing.hashIpv4Peer(0x04030201, 6881), 1476173605)
   assert.equal(hashing.hashUint16s(Uint16Array.of(1, 2, 3, 4), 0, 4), 1348020484)

@@ -1,6 +1,10 @@
 // One thread's view of the swarm table: typed arrays over the shared buffers, and torrent lookup. The few
-// methods that write (counters, extension records) may be called only on the replica thread.
+// methods that write may be called only on the replica thread.
+//
+// Throughout the table's code, `k` is the word offset of a TORRENT in `torrentRecords`, and `e` that of its
+// EXTENSION in `extensionRecords`. Each is negative if there is no such record.
 
+import { ACCESS_RECORD, DENIED_NETWORK } from '../records/access.ts'
 import {
   ACCOUNT,
   ACCOUNT_KEY,
@@ -16,6 +20,18 @@ import {
 import { CONTROL, type Control } from '../records/control.ts'
 import { COUNTER_NAMES, type Counter } from '../records/counters.ts'
 import { CREDENTIAL } from '../records/credential.ts'
+import { type CursorOf, type EditableViewOf, toBytes, type ViewOf } from '../records/record.ts'
+import {
+  EXTENSION,
+  INDEXED_TAG,
+  IPV4_ENDPOINT_UINT16S,
+  IPV4_PEER,
+  IPV6_ENDPOINT_UINT16S,
+  IPV6_PEER,
+  PUBLICATION_BLOCK,
+  SWARM_COUNTS,
+  TORRENT,
+} from '../records/torrent.ts'
 import type { TableCapacity } from './capacity.ts'
 import { DirectoryAllocator } from './directory.ts'
 import { PeerSetPool } from './family.ts'
@@ -24,42 +40,36 @@ import type { Hashing } from './hashing.ts'
 import type { StoreBuffers } from './layout.ts'
 import * as layout from './layout.ts'
 import type { TableLimits } from './limits.ts'
-import { TableMemory } from './memory.ts'
+import { type Region, TableMemory } from './memory.ts'
+import * as peerSet from './peer-set.ts'
 import { RecentKeys } from './recent-keys.ts'
-import { RecordArray } from './record-array.ts'
+import { RecordArray, RecordPool } from './record-array.ts'
 import { RecordRing } from './record-ring.ts'
 import { readSettings, type Settings } from './settings.ts'
 
+const { UNITS_PER_PAGE } = layout
+const { setOf, sizeOfSet } = peerSet
+// Every announce or join uses these fields. Through views, applying a join took about 18 % longer.
+const TORRENT_WORDS = TORRENT.wordCount
+const EXTENSION_WORDS = EXTENSION.wordCount
 const {
-  COMPLETED_BEFORE_WRITE_OFFSET,
-  LEECHERS_BEFORE_WRITE_OFFSET,
-  SEEDERS_BEFORE_WRITE_OFFSET,
-  CTRL_TIME_BUCKET_OFFSET,
-  CTRL_EXTENSION_FREE_LIST_OFFSET,
-  CTRL_EXTENSION_HIGH_WATER_OFFSET,
-  CTRL_INDEX_LOG2_SIZE_OFFSET,
-  CTRL_OLD_INDEX_LOG2_SIZE_OFFSET,
-  CTRL_INDEX_SEQLOCK_OFFSET,
-  CTRL_CLUSTER_VERSION_OFFSET,
-  CTRL_METADATA_HIGH_WATER_OFFSET,
-  CTRL_TORRENT_COUNT_OFFSET,
-  CTRL_WEB_PEER_COUNT_OFFSET,
-  EXT_NEXT_FREE_OFFSET,
-  EXT_IPV6_LEECHER_SET_OFFSET,
-  EXT_IPV6_SEEDER_SET_OFFSET,
-  EXT_DUAL_STACK_LEECHERS_OFFSET,
-  EXT_DUAL_STACK_SEEDERS_OFFSET,
-  EXT_WEB_LEECHER_SET_OFFSET,
-  EXT_WEB_SEEDER_SET_OFFSET,
-  UNITS_PER_PAGE,
-  TORRENT_RECORD_WORDS,
-  TORRENT_DOWNLOAD_COUNT_OFFSET,
-  TORRENT_EXTENSION_LINK_OFFSET,
-  IPV4_LEECHER_SET_OFFSET,
-  IPV4_SEEDER_SET_OFFSET,
-  TORRENT_SEQLOCK_OFFSET,
-  TORRENT_IN_USE_OFFSET,
-} = layout
+  seqlock: SEQLOCK,
+  isInUse: IS_IN_USE,
+  ipv4: IPV4_SETS,
+  extensionLink: EXTENSION_LINK,
+  downloadCount: DOWNLOAD_COUNT,
+} = TORRENT.offsets
+const { ipv6: IPV6_SETS, web: WEB_SETS } = EXTENSION.offsets
+const { hasTagIndex: TAG_INDEX_FLAGS, hasPrivatePeer: PRIVATE_FLAGS, isEmpty: EMPTY_FLAGS } = TORRENT.offsets
+const { hasTagIndex: HAS_TAG_INDEX, hasPrivatePeer: HAS_PRIVATE_PEER, isEmpty: IS_EMPTY } = TORRENT.masks
+const { seeders: SEEDERS, leechers: LEECHERS, completed: COMPLETED } = SWARM_COUNTS.offsets
+const {
+  indexSeqlock: INDEX_SEQLOCK,
+  indexLog2Size: INDEX_LOG2_SIZE,
+  oldIndexLog2Size: OLD_INDEX_LOG2_SIZE,
+  timeBucket: TIME_BUCKET,
+  activeAccessLists: ACTIVE_LISTS,
+} = CONTROL.offsets
 
 /** Fraction of the capacity above which the table is nearly full. */
 export const NEARLY_FULL_FRACTION = 0.95
@@ -95,12 +105,18 @@ export class Store {
   declare readonly controlWords: Int32Array
   declare readonly capacity: TableCapacity
   declare readonly hashing: Hashing
-  readonly regions
+  declare readonly torrentIndexRegion: Region
   declare readonly torrentIndex: Int32Array<SharedArrayBuffer>
   declare readonly torrentRecords: Int32Array<SharedArrayBuffer>
   declare readonly extensionRecords: Int32Array<SharedArrayBuffer>
-  declare readonly accessRecords: Int32Array<SharedArrayBuffer>
-  declare readonly publicationBlocks: Int32Array<SharedArrayBuffer>
+  declare private readonly torrentRegion: Region
+  declare private readonly torrentCursor: CursorOf<typeof TORRENT>
+  declare private readonly extensionCursor: CursorOf<typeof EXTENSION>
+  readonly extensions
+  readonly publicationBlocks
+  readonly accessRecords
+  readonly deniedNetworks
+  declare readonly socketOwners: Control['socketOwners']
   declare readonly peers4: PeerSetPool
   declare readonly peers6: PeerSetPool
   declare readonly identityTags: PeerSetPool
@@ -118,7 +134,7 @@ export class Store {
   /** The indexes of `credentials` (credentials/credential-index.ts). Each replica builds its own. */
   declare readonly credentialIndex: Int32Array<SharedArrayBuffer>
   /** The counts of the swarm that is being modified, from before the write. Concurrent scrapes read them. */
-  declare readonly countsBeforeWrite: Int32Array<SharedArrayBuffer>
+  declare readonly countsBeforeWrite: EditableViewOf<typeof SWARM_COUNTS>
   /** This replica's request counts per slot (slots/ring/routes.ts). */
   declare readonly slotRequests: Int32Array<SharedArrayBuffer>
   /**
@@ -137,112 +153,148 @@ export class Store {
     this.controlWords = control.memory.words
     this.capacity = memory.capacity
     this.hashing = memory.hashing
+    this.socketOwners = control.socketOwners
 
-    const claim = (
-      name: string,
-      words: number,
-      capacity: (limits: TableLimits) => number,
-      used: () => number,
-    ) =>
-      memory.claimRegion(name, {
-        capacityWords: (limits) => words * capacity(limits),
-        usedWords: () => words * used(),
-      })
-    this.regions = {
-      torrentIndex: claim(
-        'torrentIndex',
-        2,
-        ({ torrents }) => 2 ** layout.indexLog2SizeFor(torrents),
-        () => 2 ** control.indexLog2Size,
-      ),
-      torrents: claim(
-        'torrents',
-        TORRENT_RECORD_WORDS,
-        (limits) => limits.torrents,
-        () => control.torrentHighWater,
-      ),
-      extensions: claim(
-        'extensions',
-        TORRENT_RECORD_WORDS,
-        (limits) => limits.extensions,
-        () => control.extensionHighWater,
-      ),
-      accessRecords: claim(
-        'accessRecords',
-        layout.ACCESS_RECORD_WORDS,
-        (limits) => limits.access,
-        () => control.accessHighWater,
-      ),
-      publications: claim(
-        'publications',
-        TORRENT_RECORD_WORDS,
-        layout.publicationBlockCapacity,
-        () => control.metadataHighWater,
-      ),
-      deniedNetworks: claim(
-        'deniedNetworks',
-        layout.DENIED_NETWORK_WORDS,
-        () => layout.MAX_DENIED_NETWORKS,
-        () => control.deniedNetworks[1]!,
-      ),
-    }
-    this.torrentIndex = this.regions.torrentIndex.words
-    this.torrentRecords = this.regions.torrents.words
-    this.extensionRecords = this.regions.extensions.words
-    this.accessRecords = this.regions.accessRecords.words
-    this.publicationBlocks = this.regions.publications.words
+    // The index with 2^n slots starts at the word 2^n.
+    this.torrentIndexRegion = memory.claimRegion('torrentIndex', {
+      capacityWords: (limits) => 2 * 2 ** layout.indexLog2SizeFor(limits.torrents),
+      usedWords: () => 2 * 2 ** control.indexLog2Size,
+    })
+    this.torrentIndex = this.torrentIndexRegion.words
+    this.torrentRegion = memory.claimRegion('torrents', {
+      capacityWords: (limits) => limits.torrents * TORRENT_WORDS,
+      usedWords: () => control.torrentHighWater * TORRENT_WORDS,
+    })
+    this.torrentRecords = this.torrentRegion.words
+    this.torrentCursor = TORRENT.over(this.torrentRecords)
+    this.extensions = new RecordPool(memory, 'extensions', EXTENSION, (limits) => limits.extensions)
+    this.extensionRecords = this.extensions.region.words
+    this.extensionCursor = EXTENSION.over(this.extensionRecords)
+    this.publicationBlocks = new RecordPool(
+      memory,
+      'publications',
+      PUBLICATION_BLOCK,
+      (limits) => limits.publications,
+    )
+    this.accessRecords = new RecordArray(memory, 'accessRecords', ACCESS_RECORD, (limits) => limits.access)
+    this.deniedNetworks = new RecordArray(
+      memory,
+      'deniedNetworks',
+      DENIED_NETWORK,
+      () => layout.MAX_DENIED_NETWORKS,
+    )
 
     const directory = new DirectoryAllocator(memory)
     const hasDetails = buffers.bootstrapLimits.details
-    this.peers4 = new PeerSetPool(memory, {
+    this.peers4 = new PeerSetPool(memory, directory, {
       name: 'ipv4Peers',
-      uint16sPerUnit: 6,
-      uint16sPerKey: 3,
-      hashedKeyPrefixUint16Count: 3,
-      allocatorIndex: 0,
+      unit: IPV4_PEER,
+      uint16sPerKey: IPV4_ENDPOINT_UINT16S,
       maxPages: (limits) => limits.pages4,
       hasDetails,
-      directory,
     })
-    this.peers6 = new PeerSetPool(memory, {
+    this.peers6 = new PeerSetPool(memory, directory, {
       name: 'ipv6Peers',
-      uint16sPerUnit: 12,
-      uint16sPerKey: 9,
-      hashedKeyPrefixUint16Count: 9,
-      allocatorIndex: 1,
+      unit: IPV6_PEER,
+      uint16sPerKey: IPV6_ENDPOINT_UINT16S,
       maxPages: (limits) => limits.pages6,
       hasDetails,
-      directory,
     })
-    this.identityTags = new PeerSetPool(memory, {
+    this.identityTags = new PeerSetPool(memory, directory, {
       name: 'identityTags',
-      uint16sPerUnit: 4,
-      uint16sPerKey: 4,
-      hashedKeyPrefixUint16Count: 2,
-      allocatorIndex: 2,
+      unit: INDEXED_TAG,
+      uint16sPerKey: 2 * INDEXED_TAG.wordCount,
+      hashedUint16s: 2 * INDEXED_TAG.offsets.endpointHash,
       maxPages: (limits) => limits.pagesTags,
       hasDetails: false,
-      directory,
     })
 
-    const { maxAccounts, maxHybridPairs, transferFeedCapacity } = layout
+    const { maxAccounts, maxHybridPairs } = layout
     this.credentials = new RecordArray(memory, 'credentials', CREDENTIAL, () => layout.MAX_CREDENTIALS)
     this.accounts = new HashTable(memory, 'accounts', ACCOUNT, ACCOUNT_KEY, maxAccounts)
     this.sessions = new HashTable(memory, 'sessions', SESSION, SESSION_KEY, maxAccounts)
     this.sessionCounts = new HashTable(memory, 'sessionCounts', SESSION_COUNT, PASSKEY_KEY, maxAccounts)
     this.forgottenClients = new RecentKeys(memory, 'forgottenClients', maxAccounts)
-    this.transfers = new RecordRing(memory, 'transfers', TRANSFER, transferFeedCapacity)
-    this.presenceLines = new RecordRing(memory, 'presenceLines', PRESENCE_LINE, transferFeedCapacity)
+    this.transfers = new RecordRing(memory, 'transfers', TRANSFER, (limits) => limits.feedLines)
+    this.presenceLines = new RecordRing(memory, 'presenceLines', PRESENCE_LINE, (limits) => limits.feedLines)
     this.hybridPairs = new HashTable(memory, 'hybridPairs', HYBRID_PAIR, HYBRID_KEY, maxHybridPairs)
 
     this.accessIndex = memory.claimLocalWords('accessIndex', (limits) => 2 * limits.access)
     this.credentialIndex = memory.claimLocalWords('credentialIndex', () => 2 * layout.CREDENTIAL_INDEX_WORDS)
-    this.countsBeforeWrite = memory.claimLocalWords('countsBeforeWrite', () => 3)
+    this.countsBeforeWrite = SWARM_COUNTS.over(
+      memory.claimLocalWords('countsBeforeWrite', () => SWARM_COUNTS.wordCount),
+    )
     this.slotRequests = memory.claimLocalWords('slotRequests', () => 8 * layout.REQUEST_SAMPLES)
   }
 
   get limits(): TableLimits {
     return this.capacity.limits
+  }
+
+  /** Returns a view that shows another torrent after the next call of this method or of `editTorrent`. */
+  torrentAt(k: number): ViewOf<typeof TORRENT> {
+    return this.torrentCursor.moveTo(k)
+  }
+
+  /** Like `torrentAt`, for writing. */
+  editTorrent(k: number): EditableViewOf<typeof TORRENT> {
+    this.torrentRegion.copyBeforeWrite(k, TORRENT_WORDS)
+    return this.torrentCursor.moveTo(k)
+  }
+
+  editExtension(e: number): EditableViewOf<typeof EXTENSION> {
+    return this.extensions.edit(this.extensionCursor.moveTo(e))
+  }
+
+  hasTagIndex(k: number): boolean {
+    return (this.torrentRecords[k + TAG_INDEX_FLAGS]! & HAS_TAG_INDEX) !== 0
+  }
+
+  hasPrivatePeer(k: number): boolean {
+    return (this.torrentRecords[k + PRIVATE_FLAGS]! & HAS_PRIVATE_PEER) !== 0
+  }
+
+  isMarkedEmpty(k: number): boolean {
+    return (this.torrentRecords[k + EMPTY_FLAGS]! & IS_EMPTY) !== 0
+  }
+
+  peersOf(v6: boolean): PeerSetPool {
+    return v6 ? this.peers6 : this.peers4
+  }
+
+  /** Returns the array that has the peer sets of an address family. */
+  setsOf(v6: boolean): Int32Array {
+    return v6 ? this.extensionRecords : this.torrentRecords
+  }
+
+  /** Returns the offset of a torrent's PEER_SETS in `setsOf(v6)`, or -1 if it has none for IPv6. */
+  pairOffsetOf(k: number, v6: boolean): number {
+    if (!v6) return k + IPV4_SETS
+    const e = this.extensionOffsetOf(k)
+    return e < 0 ? -1 : e + IPV6_SETS
+  }
+
+  /** Returns the number of a torrent's stored peers in one address family. */
+  storedPeerCountOf(k: number, v6: boolean): number {
+    const pair = this.pairOffsetOf(k, v6)
+    return pair < 0 ? 0 : peerSet.sizeOfPair(this.setsOf(v6), pair)
+  }
+
+  /**
+   * Returns the unit of the peer in the family's `lookupKey` among a torrent's seeders or leechers, or -1.
+   */
+  findPeer(k: number, v6: boolean, seeder: boolean): number {
+    const pair = this.pairOffsetOf(k, v6)
+    return pair < 0 ? -1 : this.peersOf(v6).findByLookupKey(this.setsOf(v6), setOf(pair, seeder))
+  }
+
+  /**
+   * Visits a torrent's leechers and then its seeders in one address family. They must not change meanwhile.
+   */
+  forEachPeer(k: number, v6: boolean, visit: (unit: number, seeder: boolean) => void): void {
+    const pair = this.pairOffsetOf(k, v6)
+    for (const seeder of pair < 0 ? [] : [false, true])
+      this.peersOf(v6).forEachUnit(this.setsOf(v6), setOf(pair, seeder), (unit) => visit(unit, seeder))
   }
 
   /** Returns the hash of an info_hash, which selects its first index slot after masking. */
@@ -265,20 +317,19 @@ export class Store {
    */
   private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
     const T = this.torrentRecords
-    this.lastLookupSeqlockValue = Atomics.load(T, k + TORRENT_SEQLOCK_OFFSET)
+    this.lastLookupSeqlockValue = Atomics.load(T, k + SEQLOCK)
     const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
     return (
-      (head | (T[k + 3]! ^ words[at + 3]!) | (T[k + 4]! ^ words[at + 4]!)) === 0 &&
-      T[k + TORRENT_IN_USE_OFFSET] !== 0
+      (head | (T[k + 3]! ^ words[at + 3]!) | (T[k + 4]! ^ words[at + 4]!)) === 0 && T[k + IS_IN_USE] !== 0
     )
   }
 
   private searchIndex(words: Int32Array, at: number): number {
     const hash = this.hashInfoHash(words, at)
-    const level = this.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]!
+    const level = this.controlWords[INDEX_LOG2_SIZE]!
     const k = this.probeIndex(words, at, hash, level)
     if (k >= 0) return k
-    const old = this.controlWords[CTRL_OLD_INDEX_LOG2_SIZE_OFFSET]!
+    const old = this.controlWords[OLD_INDEX_LOG2_SIZE]!
     return old === 0 ? -1 : this.probeIndex(words, at, hash, old)
   }
 
@@ -291,7 +342,7 @@ export class Store {
     for (let n = 0; n < MAX_TORRENT_INDEX_PROBES; n++) {
       const entry = index[base + slot]!
       if (entry === 0) return -1
-      const k = (entry - 1) * TORRENT_RECORD_WORDS
+      const k = (entry - 1) * TORRENT_WORDS
       if (entry > 0 && T[k] === words[at] && this.hasInfoHash(k, words, at)) return k
       slot = (slot + 1) & mask
     }
@@ -300,7 +351,7 @@ export class Store {
 
   /** Seqlock sequence of the index. A lookup miss is conclusive only if this was even and did not change. */
   get indexSeqlockValue(): number {
-    return Atomics.load(this.controlWords, CTRL_INDEX_SEQLOCK_OFFSET)
+    return Atomics.load(this.controlWords, INDEX_SEQLOCK)
   }
 
   /**
@@ -308,9 +359,8 @@ export class Store {
    * has none.
    */
   extensionOffsetOf(k: number): number {
-    return this.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET]! === 0
-      ? -1
-      : (this.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET]! - 1) * TORRENT_RECORD_WORDS
+    const link = this.torrentRecords[k + EXTENSION_LINK]!
+    return link === 0 ? -1 : (link - 1) * EXTENSION_WORDS
   }
 
   /**
@@ -320,28 +370,10 @@ export class Store {
   ensureExtensionRecord(k: number): number {
     const has = this.extensionOffsetOf(k)
     if (has >= 0) return has
-    const c = this.controlWords
-    let number = c[CTRL_EXTENSION_FREE_LIST_OFFSET]! - 1
-    if (number >= 0)
-      c[CTRL_EXTENSION_FREE_LIST_OFFSET] =
-        this.extensionRecords[number * TORRENT_RECORD_WORDS + EXT_NEXT_FREE_OFFSET]!
-    else {
-      number = c[CTRL_EXTENSION_HIGH_WATER_OFFSET]!
-      if (number >= this.limits.extensions) return -1
-      c[CTRL_EXTENSION_HIGH_WATER_OFFSET] = number + 1
-    }
-    this.copyExtensionBeforeWrite(number * TORRENT_RECORD_WORDS)
-    this.extensionRecords.fill(0, number * TORRENT_RECORD_WORDS, (number + 1) * TORRENT_RECORD_WORDS)
-    this.torrentRecords[k + TORRENT_EXTENSION_LINK_OFFSET] = number + 1
-    return number * TORRENT_RECORD_WORDS
-  }
-
-  /**
-   * Preserves a torrent's extension record for a running snapshot. Call it on the replica thread before
-   * modifying the record.
-   */
-  copyExtensionBeforeWrite(e: number): void {
-    this.regions.extensions.copyBeforeWrite(e, TORRENT_RECORD_WORDS)
+    const extension = this.extensions.allocate()
+    if (extension === null) return -1
+    this.editTorrent(k).extensionLink = this.extensions.indexOf(extension) + 1
+    return extension.offset
   }
 
   /** Increments a replicated event counter. Replica thread only. */
@@ -350,44 +382,33 @@ export class Store {
   }
 
   seederCountOf(k: number): number {
-    const e = this.extensionOffsetOf(k)
-    const n = this.torrentRecords[k + IPV4_SEEDER_SET_OFFSET + 1]! & 0x3ffffff
-    return e < 0
-      ? n
-      : n +
-          this.ipv6AndWebPeerCount(
-            e,
-            EXT_IPV6_SEEDER_SET_OFFSET,
-            EXT_WEB_SEEDER_SET_OFFSET,
-            EXT_DUAL_STACK_SEEDERS_OFFSET,
-          )
+    return this.clientCountOf(k, true)
   }
 
   leecherCountOf(k: number): number {
+    return this.clientCountOf(k, false)
+  }
+
+  private clientCountOf(k: number, seeder: boolean): number {
+    const ipv4Count = sizeOfSet(this.torrentRecords, setOf(k + IPV4_SETS, seeder))
     const e = this.extensionOffsetOf(k)
-    const n = this.torrentRecords[k + IPV4_LEECHER_SET_OFFSET + 1]! & 0x3ffffff
-    return e < 0
-      ? n
-      : n +
-          this.ipv6AndWebPeerCount(
-            e,
-            EXT_IPV6_LEECHER_SET_OFFSET,
-            EXT_WEB_LEECHER_SET_OFFSET,
-            EXT_DUAL_STACK_LEECHERS_OFFSET,
-          )
+    return e < 0 ? ipv4Count : ipv4Count + this.ipv6AndWebPeerCount(e, seeder)
   }
 
   /**
    * Returns the number of IPv6 and WebSocket peers, minus dual-stack peers already counted under IPv4. It is
    * a separate method to keep the common IPv4-only path small.
    */
-  private ipv6AndWebPeerCount(e: number, six: number, web: number, dualStack: number): number {
-    const E = this.extensionRecords
-    return (E[e + six + 1]! & 0x3ffffff) + (E[e + web + 1]! & 0x3ffffff) - E[e + dualStack]!
+  private ipv6AndWebPeerCount(e: number, seeder: boolean): number {
+    const sets = this.extensionRecords
+    const extension = this.extensionCursor.moveTo(e)
+    const stored =
+      sizeOfSet(sets, setOf(e + IPV6_SETS, seeder)) + sizeOfSet(sets, setOf(e + WEB_SETS, seeder))
+    return stored - (seeder ? extension.dualStackSeeders : extension.dualStackLeechers)
   }
 
   downloadCountOf(k: number): number {
-    return this.torrentRecords[k + TORRENT_DOWNLOAD_COUNT_OFFSET]!
+    return this.torrentRecords[k + DOWNLOAD_COUNT]!
   }
 
   /**
@@ -395,10 +416,10 @@ export class Store {
    * time. Replica thread only.
    */
   saveSwarmCountsBeforeWrite(k: number): void {
-    const { countsBeforeWrite } = this
-    countsBeforeWrite[SEEDERS_BEFORE_WRITE_OFFSET] = this.seederCountOf(k)
-    countsBeforeWrite[LEECHERS_BEFORE_WRITE_OFFSET] = this.leecherCountOf(k)
-    countsBeforeWrite[COMPLETED_BEFORE_WRITE_OFFSET] = this.downloadCountOf(k)
+    const { words } = this.countsBeforeWrite.memory
+    words[SEEDERS] = this.seederCountOf(k)
+    words[LEECHERS] = this.leecherCountOf(k)
+    words[COMPLETED] = this.downloadCountOf(k)
   }
 
   get timeMs(): number {
@@ -419,22 +440,22 @@ export class Store {
 
   /** The cluster ID as 32 hex digits, or '' before bootstrap. */
   get clusterId(): string {
-    const at = layout.CTRL_BOOTSTRAP_OFFSET
-    if (this.controlWords[at + 6] === 0) return ''
-    const id = Buffer.allocUnsafe(16)
-    for (let i = 0; i < 4; i++) id.writeInt32BE(this.controlWords[at + i]!, i * 4)
-    return id.toString('hex')
+    return this.clusterVersion === 0 ? '' : Buffer.from(toBytes(this.control.clusterId)).toString('hex')
   }
 
   /** Counts a change of the configuration, if this is shard 0 of several. Replica thread only. */
   countConfigChange(): void {
-    const c = this.controlWords
-    if (c[layout.CTRL_IS_SHARDED_OFFSET] !== 0 && c[layout.CTRL_LOCAL_SHARD_OFFSET] === 0)
-      c[layout.CTRL_CONFIG_VERSION_OFFSET]!++
+    const { control } = this
+    if (control.isSharded !== 0 && control.localShard === 0) control.configVersion++
   }
 
   get currentTimeBucket(): number {
-    return this.controlWords[CTRL_TIME_BUCKET_OFFSET]!
+    return this.controlWords[TIME_BUCKET]!
+  }
+
+  /** Returns the number of time buckets that have passed since `timeBucket`. */
+  bucketsSince(timeBucket: number): number {
+    return (this.controlWords[TIME_BUCKET]! - timeBucket) & 0xffff
   }
 
   get settings(): Settings {
@@ -442,7 +463,7 @@ export class Store {
   }
 
   get torrentCount(): number {
-    return this.controlWords[CTRL_TORRENT_COUNT_OFFSET]!
+    return this.control.torrentCount
   }
 
   /** Number of stored peers, including WebSocket peers. A dual-stack client counts twice. */
@@ -452,7 +473,7 @@ export class Store {
 
   /** Number of stored WebSocket peers. */
   get webPeerCount(): number {
-    return this.controlWords[CTRL_WEB_PEER_COUNT_OFFSET]!
+    return this.control.webPeerCount
   }
 
   readCounter(name: Counter): number {
@@ -461,14 +482,14 @@ export class Store {
 
   /** The cluster version (cluster-version.ts), or 0 before bootstrap. */
   get clusterVersion(): number {
-    return this.controlWords[CTRL_CLUSTER_VERSION_OFFSET]!
+    return this.control.clusterVersion
   }
 
   /** True if there is little or no space for more torrents or peers. */
   get isNearlyFull(): boolean {
     const { torrents, pages4, pages6 } = this.limits
     const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
-    if (full(this.controlWords[CTRL_TORRENT_COUNT_OFFSET]!, torrents)) return true
+    if (full(this.control.torrentCount, torrents)) return true
     return (
       full(this.peers4.storedPeerOrTagCount, pages4 * UNITS_PER_PAGE) ||
       full(this.peers6.storedPeerOrTagCount, pages6 * UNITS_PER_PAGE)
@@ -484,14 +505,12 @@ export class Store {
 
   /** Approximate memory used by torrents, peers and publications, in bytes. */
   get swarmBytesInUse(): number {
-    const unit = this.limits.details ? 48 : 0
     return (
-      this.controlWords[CTRL_TORRENT_COUNT_OFFSET]! * TORRENT_RECORD_WORDS * 4 +
-      2 ** this.controlWords[CTRL_INDEX_LOG2_SIZE_OFFSET]! * 4 +
-      this.peers4.pageAllocator.pageHighWaterMark * 64 * (12 + unit) +
-      this.peers6.pageAllocator.pageHighWaterMark * 64 * (24 + unit) +
-      this.identityTags.pageAllocator.pageHighWaterMark * 64 * 8 +
-      this.controlWords[CTRL_METADATA_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS * 4
+      4 * (this.torrentCount * TORRENT_WORDS + 2 ** this.control.indexLog2Size) +
+      this.peers4.bytesInUse +
+      this.peers6.bytesInUse +
+      this.identityTags.bytesInUse +
+      this.publicationBlocks.region.usedWords.byteLength
     )
   }
 
@@ -503,7 +522,7 @@ export class Store {
   }
 
   get hasActiveAccessList(): boolean {
-    return this.control.activeAccessLists !== 0
+    return this.controlWords[ACTIVE_LISTS] !== 0
   }
 }
 

@@ -10,7 +10,6 @@ import { FEED_READERS } from '@skep/tracker/admin/control/shards.ts'
 import { Authenticator } from '@skep/tracker/announce/auth/authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from '@skep/tracker/announce/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
-import { AUTH_ACCEPTED } from '@skep/tracker/announce/auth/rejections.ts'
 import { parsePasskeyCsv } from '@skep/tracker/commands/ctl/passkey-csv.ts'
 import { TestSite } from '@skep/tracker/swarm/accounting/fixtures/site.ts'
 import { addCredentialEntry, passkeyImportEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
@@ -160,7 +159,7 @@ export function credentialTargets(): FuzzTarget[] {
   const words = new Int32Array(5)
   const tokens = new TokenAuthenticator()
   tokens.setRootTokens([TOKEN])
-  const admits = (): boolean => gate.authenticate(shown, words, 0) === AUTH_ACCEPTED
+  const admits = (): boolean => gate.authenticate(shown, words, 0) === 'accepted'
   const byUdp = signedUrlData(key, ANNOUNCE_PACKET, '/announce', hmac)
   const url = (random: Random): string =>
     random.pick([...PASSKEY_URL_FORMS.map((form) => form.replace('KEY', random.pick(passkeys))), byUdp])

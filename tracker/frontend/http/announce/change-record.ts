@@ -2,14 +2,9 @@
 // enters the Raft log (swarm/table/change.ts).
 
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
-import {
-  CHANGE_ADDRESS_OFFSET,
-  CHANGE_IDENTITY_TAG_OFFSET,
-  CHANGE_INFO_HASH_OFFSET,
-  CHANGE_PEER_DETAILS_OFFSET,
-  hashPeerIdentity,
-  IPV6_FLAG,
-} from '../../../swarm/table/change.ts'
+import { copyWords } from '../../../swarm/records/record.ts'
+import { INFO_HASH_WORDS, PEER_ID_WORDS, TOTALS_WORDS } from '../../../swarm/records/torrent.ts'
+import { CHANGE, hashPeerIdentity, IPV6_FLAG } from '../../../swarm/table/change.ts'
 import { type AnnounceQuery, swapBytes32 } from './query.ts'
 
 export function writeChangeRecord(
@@ -18,11 +13,12 @@ export function writeChangeRecord(
   { v6, words }: ClientAddress,
 ): void {
   const { peerId: id, infoHashWords, key, transferWords } = query
-  record[0] = query.changeKindAndFlags | (v6 ? IPV6_FLAG : 0) | swapBytes32(query.port)
-  for (let i = 0; i < 4; i++) record[CHANGE_ADDRESS_OFFSET + i] = words[i]!
-  for (let i = 0; i < 5; i++) record[CHANGE_INFO_HASH_OFFSET + i] = infoHashWords[i]!
-  record[CHANGE_IDENTITY_TAG_OFFSET] = hashPeerIdentity(id[0]!, id[1]!, id[2]!, id[3]!, id[4]!, key)
-  for (let i = 0; i < 5; i++) record[CHANGE_PEER_DETAILS_OFFSET + i] = id[i]!
-  record[CHANGE_PEER_DETAILS_OFFSET + 5] = key
-  for (let i = 0; i < 6; i++) record[CHANGE_PEER_DETAILS_OFFSET + 6 + i] = transferWords[i]!
+  const { offsets } = CHANGE
+  record[offsets.word0] = query.changeKindAndFlags | (v6 ? IPV6_FLAG : 0) | swapBytes32(query.port)
+  for (let i = 0; i < 4; i++) record[offsets.address + i] = words[i]!
+  copyWords(infoHashWords, 0, record, offsets.infoHash, INFO_HASH_WORDS)
+  record[offsets.identityTag] = hashPeerIdentity(id[0]!, id[1]!, id[2]!, id[3]!, id[4]!, key)
+  copyWords(id, 0, record, offsets.peerId, PEER_ID_WORDS)
+  record[offsets.key] = key
+  copyWords(transferWords, 0, record, offsets.downloaded, TOTALS_WORDS)
 }

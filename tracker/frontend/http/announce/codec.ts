@@ -4,6 +4,7 @@
 
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
+import type { Outcome } from '../../../announce/outcomes.ts'
 import type { AnnounceQuery, ScrapeQuery } from './query.ts'
 import type { AnnounceIntervals, SwarmCounts } from './responses.ts'
 
@@ -28,5 +29,5 @@ export interface RequestCodec {
   /** Delivers scrape results, in the order of the request. */
   onScraped(counts: readonly SwarmCounts[]): void
   /** Delivers a failure (announce/outcomes.ts) and its message. */
-  onFailed(outcome: number, reason: string): void
+  onFailed(outcome: Outcome, reason: string): void
 }

@@ -1,11 +1,7 @@
 // Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
 
 import type { Announcer } from '../../../swarm/queries/announce.ts'
-import {
-  CTRL_TORRENT_HIGH_WATER_OFFSET,
-  TORRENT_IN_USE_OFFSET,
-  TORRENT_RECORD_WORDS,
-} from '../../../swarm/table/layout.ts'
+import { TORRENT } from '../../../swarm/records/torrent.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ScrapeQuery } from './query.ts'
 import type { SwarmCounts } from './responses.ts'
@@ -57,9 +53,9 @@ export function scrapeAllTorrents(
   const { torrentRecords } = store
   const bytes = new Uint8Array(torrentRecords.buffer)
   const files = new Map<string, SwarmCounts>()
-  const top = store.controlWords[CTRL_TORRENT_HIGH_WATER_OFFSET]! * TORRENT_RECORD_WORDS
-  for (let k = 0; k < top; k += TORRENT_RECORD_WORDS)
-    if (torrentRecords[k + TORRENT_IN_USE_OFFSET] === 1 && isIncluded(torrentRecords, k))
+  const top = store.control.torrentHighWater * TORRENT.wordCount
+  for (let k = 0; k < top; k += TORRENT.wordCount)
+    if (store.torrentAt(k).isInUse && isIncluded(torrentRecords, k))
       files.set(infoHashAsLatin1At(bytes, k), swarmCountsAt(announcer, torrentRecords, k))
   return files
 }

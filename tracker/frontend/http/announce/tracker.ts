@@ -5,13 +5,14 @@
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { ANNOUNCE_REQUEST, HTTP, RPC, SCRAPE_REQUEST } from '../../../announce/counts.ts'
+import type { Outcome, PipelineResult } from '../../../announce/outcomes.ts'
 import * as outcomes from '../../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../../announce/pipeline.ts'
 import * as talkers from '../../../announce/ratelimit/top-talkers.ts'
 import { AnnounceRequest } from '../../../announce/request.ts'
 import type { ShardClient } from '../../../shard/forward/client.ts'
 import * as records from '../../../shard/forward/records.ts'
-import { APPLIED } from '../../../threads/outcome.ts'
+import { APPLIED, type ChangeCommitResult } from '../../../threads/outcome.ts'
 import { PendingChanges } from '../../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
@@ -182,7 +183,7 @@ export class HttpTracker {
     client: ClientAddress | null,
     responder: ResponseRecipient,
     nowMs: number,
-  ): number {
+  ): PipelineResult {
     const { announceQuery: query, request, record, currentCodec: codec } = this
     const queryError = codec === null ? query.parse(text, from, end) : codec.copyAnnounceInto(query)
     if (queryError) return this.encodeFailure(outcomes.INVALID, queryError.message)
@@ -240,17 +241,17 @@ export class HttpTracker {
     request.peerHandles = wantsPeerIds ? this.peerHandles : null
   }
 
-  private talkerAction({ v6, words }: ClientAddress, result: number): number {
-    if (result === outcomes.DENIED_NETWORK) return talkers.ACTION_DENIED
+  private talkerAction({ v6, words }: ClientAddress, result: PipelineResult): talkers.TalkerAction {
+    if (result === outcomes.DENIED_NETWORK) return 'denied'
     const isLimited = this.pipeline.admission?.rateLimiter.isAddressLimited(words[0]!, words[1]!, v6) === true
-    return isLimited ? talkers.ACTION_RATE_LIMITED : talkers.ACTION_SERVED
+    return isLimited ? 'rate limited' : 'served'
   }
 
   /** Forwards `request`. Returns FORWARD, or BUSY if it has failed already. */
-  private forwardAnnounce({ responder, client, wantsCompactPeers }: DeferredAnnounce): number {
+  private forwardAnnounce({ responder, client, wantsCompactPeers }: DeferredAnnounce): PipelineResult {
     const { shards, httpCounters } = this.options
     const { request } = this
-    const encode = (response: Int32Array): number => {
+    const encode = (response: Int32Array): PipelineResult => {
       const outcome = records.readAnnounceResponse(response, this.pipeline, this.peerWords, 0)
       return this.encodeAnnounce(outcome, client, wantsCompactPeers, records.peerIdsOf(response) ?? false)
     }
@@ -264,7 +265,7 @@ export class HttpTracker {
   }
 
   /** Sends the response that `encode` builds, unless it returns a step. */
-  private respondLater(kind: number, responder: ResponseRecipient, encode: () => number): void {
+  private respondLater(kind: number, responder: ResponseRecipient, encode: () => PipelineResult): void {
     this.setCurrentRequest(kind, responder.codec)
     if (outcomes.isOutcome(encode())) this.sendResponse(responder)
   }
@@ -279,11 +280,11 @@ export class HttpTracker {
    * or true to read them from the table, or false for none.
    */
   private encodeAnnounce(
-    outcome: number,
+    outcome: Outcome,
     client: ClientAddress,
     compact: boolean,
     peerIds: boolean | readonly string[],
-  ): number {
+  ): PipelineResult {
     if (!outcomes.isSuccess(outcome)) return this.encodeFailure(outcome)
     const { peerBytes, options } = this
     const { announcer, intervalSeconds } = this.pipeline
@@ -331,7 +332,7 @@ export class HttpTracker {
     end: number,
     client: ClientAddress | null,
     responder: ResponseRecipient,
-  ): number {
+  ): PipelineResult {
     const { scrapeQuery: query, options, pipeline, currentCodec: codec } = this
     const queryError = codec === null ? query.parse(text, from, end) : codec.copyScrapeInto(query)
     const isFullScrape = queryError === FULL_SCRAPE_DISABLED && options.fullScrape
@@ -351,7 +352,7 @@ export class HttpTracker {
     address: ClientAddress | null,
     responder: ResponseRecipient,
     isFullScrape: boolean,
-  ): number {
+  ): PipelineResult {
     const { shards, httpCounters } = this.options
     const { hasLease, credentialNumber } = this.pipeline
     // The other shards do not check the credential of a full scrape, so this replica's passkeys must be
@@ -359,7 +360,8 @@ export class HttpTracker {
     if (isFullScrape && !hasLease) return this.encodeFailure(outcomes.NO_LEADER)
     const { infoHashWords, infoHashBytes, infoHashCount } = this.scrapeQuery
     const hashes = infoHashBytes.slice(0, infoHashCount * 20)
-    const respond = (encode: () => number): void => this.respondLater(SCRAPE_REQUEST, responder, encode)
+    const respond = (encode: () => PipelineResult): void =>
+      this.respondLater(SCRAPE_REQUEST, responder, encode)
     httpCounters.forwarded++
     if (isFullScrape)
       this.shardedFullScrape!.body().then(
@@ -378,7 +380,7 @@ export class HttpTracker {
    * Null counts belong to an unavailable shard. A BEP 48 response omits those torrents. A codec's response
    * is a list in request order, so it fails.
    */
-  private encodeScrape(infoHashBytes: Uint8Array, counts: readonly (SwarmCounts | null)[]): number {
+  private encodeScrape(infoHashBytes: Uint8Array, counts: readonly (SwarmCounts | null)[]): PipelineResult {
     const { currentCodec: codec, options } = this
     const available = counts.filter((swarm) => swarm !== null)
     if (available.length < counts.length && (codec !== null || available.length === 0))
@@ -392,7 +394,7 @@ export class HttpTracker {
   }
 
   /** `body` is null if there are too many torrents. */
-  private encodeFullScrape(body: string | null): number {
+  private encodeFullScrape(body: string | null): PipelineResult {
     this.lastResponseAllowsAnyOrigin = body === null
     return body === null
       ? this.encodeFailure(outcomes.INVALID, 'too many torrents for a full scrape: specify each info_hash')
@@ -413,7 +415,7 @@ export class HttpTracker {
     this.pendingChanges.handleCommitResults(this.onCommitResult)
   }
 
-  private readonly onCommitResult = (sequence: number, commitResult: number): void => {
+  private readonly onCommitResult = (sequence: number, commitResult: ChangeCommitResult): void => {
     const { pendingChanges, request } = this
     const announce = pendingChanges.pendingChangeAt(sequence)
     if (announce === null) return
@@ -472,7 +474,7 @@ export class HttpTracker {
   }
 
   /** Sets the failure response for a WebSocket whose client address is missing or denied. */
-  setRejectionResponse(outcome: number): void {
+  setRejectionResponse(outcome: Outcome): void {
     this.setCurrentRequest(ANNOUNCE_REQUEST, null)
     this.encodeFailure(outcome)
   }
@@ -482,7 +484,7 @@ export class HttpTracker {
     this.setFailureResponse(outcomes.BUSY, 'too many connections from your address')
   }
 
-  private encodeSuccess(outcome: number, body: string): number {
+  private encodeSuccess(outcome: Outcome, body: string): PipelineResult {
     this.options.httpCounters.responses++
     this.lastResponseStatus = HTTP_OK
     this.lastResponseBody = body
@@ -490,15 +492,15 @@ export class HttpTracker {
   }
 
   private encodeFailure(
-    outcome: number,
+    outcome: Outcome,
     reason = this.pipeline.failureMessage(this.request, outcome),
-  ): number {
+  ): PipelineResult {
     this.currentCodec?.onFailed(outcome, reason)
     this.setFailureResponse(outcome, reason)
     return this.count(outcome)
   }
 
-  private count(outcome: number): number {
+  private count(outcome: Outcome): PipelineResult {
     this.pipeline.requestCounts.add(this.currentKind, this.currentCodec === null ? HTTP : RPC, outcome)
     return outcome
   }
@@ -507,7 +509,7 @@ export class HttpTracker {
    * A temporary failure gets status 503, because BitTorrent clients retry soonest after an HTTP error
    * (docs/reference/http.md). The long interval of a permanent one keeps clients from retrying soon.
    */
-  private setFailureResponse(outcome: number, reason: string): void {
+  private setFailureResponse(outcome: Outcome, reason: string): void {
     const { servingState, store } = this.options
     const isTemporary = outcomes.isTemporaryFailure(outcome)
     const permanentSeconds =

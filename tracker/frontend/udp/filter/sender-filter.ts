@@ -6,15 +6,10 @@
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { RateLimiter } from '../../../announce/ratelimit/rate-limiter.ts'
 import { SenderCounters } from '../../../announce/ratelimit/senders.ts'
-import {
-  ACTION_DENIED,
-  ACTION_RATE_LIMITED,
-  ACTION_SERVED,
-  TopTalkersSampler,
-} from '../../../announce/ratelimit/top-talkers.ts'
+import { TopTalkersSampler } from '../../../announce/ratelimit/top-talkers.ts'
 import { DeniedNetworks } from '../../../swarm/table/networks.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { ACTION_ANNOUNCE, isEventAnnounce, isNonStartEventAnnounce } from '../protocol/constants.ts'
+import { ACTION_ANNOUNCE, isEventAnnounce, isNonStartEventAnnounce, REQUEST } from '../protocol/constants.ts'
 import {
   DENIED_NETWORK,
   HEAVY_SENDER_DEFERRED,
@@ -193,14 +188,14 @@ export class SenderFilter {
     const dropped = inbox.lengthOf(i) === LENGTH_MARKING_DROPPED_DATAGRAM
     const action =
       dropped && this.isDenied(inbox, i, v6)
-        ? ACTION_DENIED
+        ? 'denied'
         : dropped || this.rateLimiter?.isAddressLimited(senderAddressWord0, senderAddressWord1, v6) === true
-          ? ACTION_RATE_LIMITED
-          : ACTION_SERVED
+          ? 'rate limited'
+          : 'served'
     this.topTalkers.recordNetworkSample(senderAddressWord0, senderAddressWord1, v6, weight, action)
     const w = i * inbox.strideWords
-    if (!dropped && inbox.words[w + 2] === ACTION_ANNOUNCE)
-      this.topTalkers.recordTorrentSample(inbox.words, w + 4, weight)
+    if (!dropped && inbox.words[w + REQUEST.action] === ACTION_ANNOUNCE)
+      this.topTalkers.recordTorrentSample(inbox.words, w + REQUEST.infoHash, weight)
   }
 
   /**

@@ -2,7 +2,40 @@
 // 0x01000000.
 
 import { ANNOUNCE_BYTES, CONNECT_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
+import { bits, int32, overlay, words } from '../../../swarm/records/fields.ts'
+import { defineRecord } from '../../../swarm/records/record.ts'
 import type { Inbox } from '../socket/slots.ts'
+
+/** The word offsets in an announce. Every request starts with its first three fields. */
+export const REQUEST = defineRecord({
+  /** In a connect request, the protocol_id. */
+  connectionId: words(2),
+  action: int32,
+  transactionId: int32,
+  /** In a scrape, the first of its info_hashes. */
+  infoHash: words(5),
+  peerId: words(5),
+  downloaded: words(2),
+  left: words(2),
+  uploaded: words(2),
+  event: int32,
+  ip: int32,
+  key: int32,
+  numwant: int32,
+  port: bits(16),
+}).offsets
+
+/** The word offsets in a response to an announce. Every response starts with its first two fields. */
+export const RESPONSE = defineRecord({
+  action: int32,
+  transactionId: int32,
+  interval: int32,
+  leechers: int32,
+  seeders: int32,
+  peers: int32,
+  /** Of a response to a connect request. */
+  connectionId: overlay('interval', words(2)),
+}).offsets
 
 export const ACTION_CONNECT = 0
 export const ACTION_ANNOUNCE = 0x01000000
@@ -24,7 +57,7 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
   const { words } = inbox
   return (
     inbox.lengthOf(i) >= CONNECT_BYTES &&
-    words[w + 2] === ACTION_CONNECT &&
+    words[w + REQUEST.action] === ACTION_CONNECT &&
     words[w] === PROTOCOL_ID_WORD0 &&
     words[w + 1] === PROTOCOL_ID_WORD1
   )
@@ -34,8 +67,8 @@ export function looksLikeConnect(inbox: Inbox, i: number): boolean {
 export function isEventAnnounce(inbox: Inbox, i: number): boolean {
   return (
     inbox.lengthOf(i) >= ANNOUNCE_BYTES &&
-    inbox.words[i * inbox.strideWords + 2] === ACTION_ANNOUNCE &&
-    inbox.words[i * inbox.strideWords + 20] !== 0
+    inbox.words[i * inbox.strideWords + REQUEST.action] === ACTION_ANNOUNCE &&
+    inbox.words[i * inbox.strideWords + REQUEST.event] !== 0
   )
 }
 
@@ -43,7 +76,7 @@ export function isEventAnnounce(inbox: Inbox, i: number): boolean {
  * True if datagram `i` is an announce with an event other than `started`, such as `completed` or `stopped`.
  */
 export function isNonStartEventAnnounce(inbox: Inbox, i: number): boolean {
-  return isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + 20] !== EVENT_STARTED
+  return isEventAnnounce(inbox, i) && inbox.words[i * inbox.strideWords + REQUEST.event] !== EVENT_STARTED
 }
 
 /** Swaps the bytes of a 32-bit number, converting between host and network order. */

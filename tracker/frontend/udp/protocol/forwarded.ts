@@ -5,7 +5,7 @@ import { SERVED } from '../../../announce/outcomes.ts'
 import { type ForwardQueue, QUEUE_ENTRIES, type ScrapeClient } from '../../../shard/forward/queue.ts'
 import * as records from '../../../shard/forward/records.ts'
 import { type Inbox, type Outbox, saveReplyAddress } from '../socket/slots.ts'
-import { ACTION_SCRAPE, swapBytes32 } from './constants.ts'
+import { ACTION_SCRAPE, REQUEST, RESPONSE, swapBytes32 } from './constants.ts'
 import type { PendingCommits } from './pending.ts'
 
 /** Words per entry before the reply address: the socket index and the transaction ID. */
@@ -41,7 +41,7 @@ export class ForwardedRequests {
   setRecipient(entry: number, inbox: Inbox, i: number, socket: number): void {
     const at = entry * this.recipientWords
     this.recipientsByEntry[at] = socket
-    this.recipientsByEntry[at + 1] = inbox.words[i * inbox.strideWords + 3]!
+    this.recipientsByEntry[at + 1] = inbox.words[i * inbox.strideWords + REQUEST.transactionId]!
     saveReplyAddress(inbox, i, this.recipientsByEntry, at + RECIPIENT_HEADER_WORDS)
   }
 
@@ -71,7 +71,7 @@ export class ForwardedRequests {
     const recipient = new Int32Array(this.recipientWords)
     const w = i * inbox.strideWords
     recipient[0] = socket
-    recipient[1] = inbox.words[w + 3]!
+    recipient[1] = inbox.words[w + REQUEST.transactionId]!
     saveReplyAddress(inbox, i, recipient, RECIPIENT_HEADER_WORDS)
     const scrape = {
       recipient,
@@ -117,7 +117,7 @@ export class ForwardedRequests {
     const { counts, hasFailedPart } = this.completedScrape!
     const o = outbox.queuedCount * outbox.strideWords
     outbox.words[o] = ACTION_SCRAPE
-    outbox.words[o + 1] = this.transactionId
+    outbox.words[o + RESPONSE.transactionId] = this.transactionId
     outbox.words.set(counts, o + 2)
     return hasFailedPart ? 0 : 8 + counts.byteLength
   }

@@ -8,18 +8,18 @@
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
-import {
-  AUTH_FAILURE_MESSAGES,
-  MISSING_CREDENTIAL,
-  PASSKEY_NOT_SENT_OVER_UDP,
-} from '../../../announce/auth/rejections.ts'
+import { AUTH_FAILURE_MESSAGES } from '../../../announce/auth/rejections.ts'
 import { ANNOUNCE_REQUEST, MULTICAST, SCRAPE_REQUEST, UDP } from '../../../announce/counts.ts'
+import type { Outcome } from '../../../announce/outcomes.ts'
 import * as outcomes from '../../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../../announce/pipeline.ts'
-import { AnnounceRequest, IPV4_PEERS, IPV6_PEERS } from '../../../announce/request.ts'
+import { AnnounceRequest } from '../../../announce/request.ts'
 import { readAnnounceResponse, requestFlagsOf } from '../../../shard/forward/records.ts'
 import { ConnectionIds } from '../../../swarm/credentials/connection-id.ts'
+import { IPV4_PEERS, IPV6_PEERS } from '../../../swarm/queries/announce.ts'
+import * as torrent from '../../../swarm/records/torrent.ts'
 import * as change from '../../../swarm/table/change.ts'
+import type { ChangeCommitResult } from '../../../threads/outcome.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
 import {
   BAD_ACTION,
@@ -40,8 +40,10 @@ import { UrlDataReader } from './passkeys.ts'
 import type { PendingCommits } from './pending.ts'
 import { UdpPrefetcher } from './prefetch.ts'
 
-const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, CHANGE_PEER_DETAILS_OFFSET, hashPeerIdentity } =
-  change
+const { CHANGE_ADDRESS_OFFSET, hashPeerIdentity } = change
+const CHANGE = change.CHANGE.offsets
+const { REQUEST, RESPONSE } = bep15
+const { INFO_HASH_WORDS, PEER_ID_WORDS, TOTALS_WORDS } = torrent
 const { COMPLETED_EVENT_FLAG, IPV6_FLAG, KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG, STARTED_EVENT_FLAG } =
   change
 const { AWAIT_COMMIT, FORWARD, isSuccess, RETRY_READ } = outcomes
@@ -50,7 +52,6 @@ const { looksLikeConnect, PROTOCOL_ID_WORD1, PROTOCOL_ID_WORD0, ACTION_SCRAPE, s
 
 /** qbit-manage deletes a torrent whose tracker error has the word "truncated". */
 const TRUNCATED_MESSAGE = 'incomplete announce or scrape request'
-const RESPONSE_HEADER_WORDS = 5
 
 export type PacketHandlerOptions = Omit<PipelineOptions, 'commitQueue'> & {
   readonly changeRing: ChangeRing
@@ -169,7 +170,7 @@ export class PacketHandler {
         v6 = false
       }
     }
-    const action = words[w + 2]!
+    const action = words[w + REQUEST.action]!
     if (action === ACTION_CONNECT) {
       if (words[w] !== PROTOCOL_ID_WORD0 || words[w + 1] !== PROTOCOL_ID_WORD1) {
         this.counts[BAD_PROTOCOL_ID]!++
@@ -180,9 +181,9 @@ export class PacketHandler {
       ids.generateForAddress(a0, a1, a2, a3)
       const o = outbox.queuedCount * outbox.strideWords
       outbox.words[o] = ACTION_CONNECT
-      outbox.words[o + 1] = words[w + 3]!
-      outbox.words[o + 2] = ids.idLowWord
-      outbox.words[o + 3] = ids.idHighWord
+      outbox.words[o + RESPONSE.transactionId] = words[w + REQUEST.transactionId]!
+      outbox.words[o + RESPONSE.connectionId] = ids.idLowWord
+      outbox.words[o + RESPONSE.connectionId + 1] = ids.idHighWord
       return CONNECT_BYTES
     }
     if (!this.connectionIds.isValidForAddress(words[w]!, words[w + 1]!, a0, a1, a2, a3)) {
@@ -191,17 +192,18 @@ export class PacketHandler {
     }
     if (action !== ACTION_ANNOUNCE && action !== ACTION_SCRAPE) {
       this.counts[BAD_ACTION]!++
-      return this.writeError(outbox, words[w + 3]!, 'unknown action')
+      return this.writeError(outbox, words[w + REQUEST.transactionId]!, 'unknown action')
     }
     // Decode the request directly into the next slot of the ring buffer to the replica thread. If it changes
     // nothing, the next request overwrites that slot.
     const ring = this.changeRing.words
     const at = this.changeRing.at(this.changeRing.tail)
     ring[at] = v6 ? IPV6_FLAG : 0
-    ring[at + 1] = a0
-    ring[at + 2] = a1
-    ring[at + 3] = a2
-    ring[at + 4] = a3
+    const address = at + CHANGE_ADDRESS_OFFSET
+    ring[address] = a0
+    ring[address + 1] = a1
+    ring[address + 2] = a2
+    ring[address + 3] = a3
     return action === ACTION_ANNOUNCE
       ? this.handleAnnounce(inbox, i, outbox, socket, at)
       : this.handleScrape(inbox, i, outbox, socket, at)
@@ -212,12 +214,12 @@ export class PacketHandler {
     const { pipeline, request, changeRing } = this
     const { words } = inbox
     const w = i * inbox.strideWords
-    const transaction = words[w + 3]!
+    const transaction = words[w + REQUEST.transactionId]!
     this.prefetcher.passPrefetchedToAnnouncer(i)
     if (inbox.lengthOf(i) < ANNOUNCE_BYTES)
       return this.encodeAnnounce(outcomes.INVALID, outbox, socket, transaction)
     decodeAnnounce(words, w, changeRing.words, at)
-    this.prepareRequest(at, swapBytes32(words[w + 23]!), this.nowMs, outbox)
+    this.prepareRequest(at, swapBytes32(words[w + REQUEST.numwant]!), this.nowMs, outbox)
     const hasUrlData = pipeline.checksCredentials && this.urlData.read(inbox, i)
 
     const result = pipeline.announce(request)
@@ -230,7 +232,8 @@ export class PacketHandler {
     } else if (result === RETRY_READ) {
       if (!this.isRetryingDatagram) this.counts[SWARM_READ_CONFLICTS]!++
       this.lastDatagramNeedsRetry = true
-    } else return this.encodeAnnounce(result, outbox, socket, transaction, hasUrlData)
+    } else if (result !== outcomes.AWAIT_LEASE)
+      return this.encodeAnnounce(result, outbox, socket, transaction, hasUrlData)
     return 0
   }
 
@@ -249,7 +252,7 @@ export class PacketHandler {
     request.maxPeers = v6 ? this.maxIpv6Peers : this.maxIpv4Peers
     request.families = v6 ? IPV6_PEERS : IPV4_PEERS
     request.peers = outbox.payloadUint16
-    request.peersAt = (outbox.queuedCount * outbox.strideWords + RESPONSE_HEADER_WORDS) * 2
+    request.peersAt = (outbox.queuedCount * outbox.strideWords + RESPONSE.peers) * 2
   }
 
   /** Queues `request` for the shard that owns its torrent. Returns its entry, or -1 if it is dropped. */
@@ -267,7 +270,7 @@ export class PacketHandler {
     const forwarded = this.forwarded!
     let length: number
     if (forwarded.completedScrape === null) {
-      const peersAt = outbox.queuedCount * outbox.strideWords + RESPONSE_HEADER_WORDS
+      const peersAt = outbox.queuedCount * outbox.strideWords + RESPONSE.peers
       const outcome = readAnnounceResponse(forwarded.queue.response, this.pipeline, outbox.words, peersAt)
       length = this.encodeAnnounce(outcome, outbox, socket, forwarded.transactionId)
     } else {
@@ -282,7 +285,7 @@ export class PacketHandler {
    * returns the length, or 0 for no response. Frees the announce's slot, unless its swarm was being modified;
    * the slot is then queued for a retry.
    */
-  respondToCommitResult(slot: number, commitResult: number, outbox: Outbox): number {
+  respondToCommitResult(slot: number, commitResult: ChangeCommitResult, outbox: Outbox): number {
     const { pendingCommits } = this
     const socket = pendingCommits.socketIndexes[slot]!
     this.prepareRequest(
@@ -311,7 +314,7 @@ export class PacketHandler {
 
   /** Counts an outcome and writes its response, whose peers are already in place. Returns the length. */
   private encodeAnnounce(
-    outcome: number,
+    outcome: Outcome,
     outbox: Outbox,
     socket: number,
     transaction: number,
@@ -323,10 +326,10 @@ export class PacketHandler {
     const out = outbox.words
     const o = outbox.queuedCount * outbox.strideWords
     out[o] = ACTION_ANNOUNCE
-    out[o + 1] = transaction
-    out[o + 2] = swapBytes32(intervalSeconds)
-    out[o + 3] = swapBytes32(announcer.leechers)
-    out[o + 4] = swapBytes32(announcer.seeders)
+    out[o + RESPONSE.transactionId] = transaction
+    out[o + RESPONSE.interval] = swapBytes32(intervalSeconds)
+    out[o + RESPONSE.leechers] = swapBytes32(announcer.leechers)
+    out[o + RESPONSE.seeders] = swapBytes32(announcer.seeders)
     return 20 + announcer.ipv4PeersWritten * 6 + announcer.ipv6PeersWritten * 18
   }
 
@@ -338,13 +341,18 @@ export class PacketHandler {
     this.prepareRequest(at, 0, this.nowMs, outbox)
     // BEP 41 does not cover scrapes, so they cannot carry a passkey.
     this.urlData.credential.clear()
-    const result = count === 0 ? outcomes.INVALID : pipeline.admit(request, words, w + 4, count)
+    const result =
+      count === 0 ? outcomes.INVALID : pipeline.admit(request, words, w + REQUEST.infoHash, count)
+    if (result === outcomes.AWAIT_LEASE) return 0
     if (result !== outcomes.ADMITTED) {
       this.count(SCRAPE_REQUEST, socket, result)
-      return this.encodeFailure(result, outbox, words[w + 3]!, false)
+      return this.encodeFailure(result, outbox, words[w + REQUEST.transactionId]!, false)
     }
     if (pipeline.routes.isSharded) {
-      const address = { v6: request.isIpv6, words: request.words.subarray(at + 1, at + 3) }
+      const address = {
+        v6: request.isIpv6,
+        words: request.words.subarray(request.addressAt, request.addressAt + 2),
+      }
       if (
         this.forwarded!.tryForwardScrape(
           inbox,
@@ -364,9 +372,9 @@ export class PacketHandler {
     const out = outbox.words
     let o = outbox.queuedCount * outbox.strideWords
     out[o++] = ACTION_SCRAPE
-    out[o++] = words[w + 3]!
+    out[o++] = words[w + REQUEST.transactionId]!
     for (let j = 0; j < count; j++) {
-      announcer.scrape(words, w + 4 + 5 * j)
+      announcer.scrape(words, w + REQUEST.infoHash + INFO_HASH_WORDS * j)
       out[o++] = swapBytes32(announcer.seeders)
       out[o++] = swapBytes32(announcer.completed)
       out[o++] = swapBytes32(announcer.leechers)
@@ -375,14 +383,14 @@ export class PacketHandler {
   }
 
   /** Counts datagram `i`, which the caller drops with this outcome. */
-  countDropped(inbox: Inbox, i: number, socket: number, outcome: number): void {
-    const action = inbox.words[i * inbox.strideWords + 2]
+  countDropped(inbox: Inbox, i: number, socket: number, outcome: Outcome): void {
+    const action = inbox.words[i * inbox.strideWords + REQUEST.action]
     if (action === ACTION_ANNOUNCE) this.count(ANNOUNCE_REQUEST, socket, outcome)
     else if (action === ACTION_SCRAPE) this.count(SCRAPE_REQUEST, socket, outcome)
     else this.counts[DROPPED_CONNECTS]!++
   }
 
-  private count(kind: number, socket: number, outcome: number): void {
+  private count(kind: number, socket: number, outcome: Outcome): void {
     this.pipeline.requestCounts.add(kind, socket === this.multicastSocket ? MULTICAST : UDP, outcome)
   }
 
@@ -390,12 +398,12 @@ export class PacketHandler {
    * Writes the error response for a failure and returns its length. A brief failure gets no response, because
    * clients retransmit within seconds but wait for minutes after an error.
    */
-  private encodeFailure(outcome: number, outbox: Outbox, transaction: number, hasUrlData: boolean): number {
+  private encodeFailure(outcome: Outcome, outbox: Outbox, transaction: number, hasUrlData: boolean): number {
     const { pipeline } = this
     if (outcomes.isTemporaryFailure(outcome) && outcome !== outcomes.CANNOT_STORE) return 0
     if (outcome === outcomes.INVALID) return this.writeError(outbox, transaction, TRUNCATED_MESSAGE)
-    if (outcome === outcomes.UNAUTHORIZED && pipeline.authFailure === MISSING_CREDENTIAL && !hasUrlData)
-      return this.writeError(outbox, transaction, AUTH_FAILURE_MESSAGES[PASSKEY_NOT_SENT_OVER_UDP]!)
+    if (outcome === outcomes.UNAUTHORIZED && pipeline.authFailure === 'missing credential' && !hasUrlData)
+      return this.writeError(outbox, transaction, AUTH_FAILURE_MESSAGES['no passkey over UDP']!)
     return this.writeError(outbox, transaction, pipeline.failureMessage(this.request, outcome))
   }
 
@@ -404,7 +412,7 @@ export class PacketHandler {
     this.counts[ERRORS]!++
     const o = outbox.queuedCount * outbox.strideWords
     outbox.words[o] = ACTION_ERROR
-    outbox.words[o + 1] = transaction
+    outbox.words[o + RESPONSE.transactionId] = transaction
     for (let j = 0; j < text.length; j++) outbox.bytes[o * 4 + 8 + j] = text.charCodeAt(j)
     return 8 + text.length
   }
@@ -412,31 +420,27 @@ export class PacketHandler {
 
 /**
  * Copies the announce at words[w] into the change record at ring[at] (swarm/table/change.ts), which already
- * has the address and its flag. The 32-bit words of an announce (BEP 15) are:
- *
- *   0-1   connection ID    4-8    info_hash     16-17  left        21  ip
- *   2     action           9-13   peer_id       18-19  uploaded    22  key
- *   3     transaction ID   14-15  downloaded    20     event       23  num_want    24  port
+ * has the address and its flag.
  */
 function decodeAnnounce(words: Int32Array, w: number, ring: Int32Array, at: number): void {
-  const event = words[w + 20]!
-  const key = words[w + 22]!
-  let word0 = (words[w + 24]! << 16) | (event === EVENT_STOPPED ? KIND_REMOVE_PEER : KIND_PUT_PEER)
-  if ((words[w + 16]! | words[w + 17]!) === 0) word0 |= SEEDER_FLAG
+  const event = words[w + REQUEST.event]!
+  const key = words[w + REQUEST.key]!
+  let word0 = (words[w + REQUEST.port]! << 16) | (event === EVENT_STOPPED ? KIND_REMOVE_PEER : KIND_PUT_PEER)
+  if ((words[w + REQUEST.left]! | words[w + REQUEST.left + 1]!) === 0) word0 |= SEEDER_FLAG
   if (event === EVENT_COMPLETED) word0 |= COMPLETED_EVENT_FLAG
   else if (event === EVENT_STARTED) word0 |= STARTED_EVENT_FLAG
   ring[at]! |= word0
-  for (let j = 0; j < 5; j++) ring[at + CHANGE_INFO_HASH_OFFSET + j] = words[w + 4 + j]!
-  ring[at + 10] = hashPeerIdentity(
-    words[w + 9]!,
-    words[w + 10]!,
-    words[w + 11]!,
-    words[w + 12]!,
-    words[w + 13]!,
+  const id = w + REQUEST.peerId
+  for (let j = 0; j < INFO_HASH_WORDS; j++) ring[at + CHANGE.infoHash + j] = words[w + REQUEST.infoHash + j]!
+  ring[at + CHANGE.identityTag] = hashPeerIdentity(
+    words[id]!,
+    words[id + 1]!,
+    words[id + 2]!,
+    words[id + 3]!,
+    words[id + 4]!,
     key,
   )
-  const details = at + CHANGE_PEER_DETAILS_OFFSET
-  for (let j = 0; j < 5; j++) ring[details + j] = words[w + 9 + j]!
-  ring[details + 5] = key
-  for (let j = 0; j < 6; j++) ring[details + 6 + j] = words[w + 14 + j]!
+  for (let j = 0; j < PEER_ID_WORDS; j++) ring[at + CHANGE.peerId + j] = words[id + j]!
+  ring[at + CHANGE.key] = key
+  for (let j = 0; j < TOTALS_WORDS; j++) ring[at + CHANGE.downloaded + j] = words[w + REQUEST.downloaded + j]!
 }

@@ -15,7 +15,7 @@ import {
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ChangeRing } from '../../../threads/ring.ts'
 import type { Inbox } from '../socket/slots.ts'
-import { ACTION_ANNOUNCE } from './constants.ts'
+import { ACTION_ANNOUNCE, REQUEST } from './constants.ts'
 
 const { ANNOUNCE_BYTES } = wire
 /** Minimum number of announces in a batch for which prefetching their swarms into the CPU cache pays off. */
@@ -46,14 +46,18 @@ export class UdpPrefetcher {
     if (n < MIN_BATCH_TO_PREFETCH) return
     for (let i = first, end = first + Math.min(n, MAX_PREFETCH_BATCH); i < end; i++) {
       const w = i * strideWords
-      if (inbox.lengthOf(i) < ANNOUNCE_BYTES || words[w + 2] !== ACTION_ANNOUNCE || words[w + 20] !== 0)
+      if (
+        inbox.lengthOf(i) < ANNOUNCE_BYTES ||
+        words[w + REQUEST.action] !== ACTION_ANNOUNCE ||
+        words[w + REQUEST.event] !== 0
+      )
         continue
-      const seeder = (words[w + 16]! | words[w + 17]!) === 0 ? SEEDER_FLAG : 0
-      const word0 = family === 4 ? (words[w + 24]! << 16) | seeder : IPV6_FLAG
+      const seeder = (words[w + REQUEST.left]! | words[w + REQUEST.left + 1]!) === 0 ? SEEDER_FLAG : 0
+      const word0 = family === 4 ? (words[w + REQUEST.port]! << 16) | seeder : IPV6_FLAG
       this.cachePrefetcher.queueTorrentForPrefetch(
         i & SLOT_MASK,
         words,
-        w + 4,
+        w + REQUEST.infoHash,
         senders[i * SOCKADDR_WORDS + 1]!,
         word0,
         this.drawPeerSelectionRandom(i),

@@ -5,7 +5,7 @@
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { copyDatagram, Inbox } from '../socket/slots.ts'
-import { ACTION_ANNOUNCE, ACTION_SCRAPE, looksLikeConnect } from './constants.ts'
+import { ACTION_ANNOUNCE, ACTION_SCRAPE, looksLikeConnect, REQUEST } from './constants.ts'
 
 export class RequestQueue {
   readonly queuedDatagrams: Inbox
@@ -97,7 +97,7 @@ export class RequestQueue {
  * the right protocol_id. The connection ID is checked later.
  */
 export function looksLikeRequest(inbox: Inbox, i: number): boolean {
-  const action = inbox.words[i * inbox.strideWords + 2]!
+  const action = inbox.words[i * inbox.strideWords + REQUEST.action]!
   if (inbox.lengthOf(i) < 16) return false
   return action === ACTION_ANNOUNCE || action === ACTION_SCRAPE || looksLikeConnect(inbox, i)
 }

@@ -6,8 +6,12 @@
 // serve the same slot, however stale their tables are.
 
 import { v1InfoHashOf } from '../../accounting/hybrid-pairs.ts'
+import { CONTROL, type Control } from '../../records/control.ts'
+import { int32, words } from '../../records/fields.ts'
+import { copyWords, defineRecord, type EditableViewOf, toBytes } from '../../records/record.ts'
+import { INFO_HASH_WORDS } from '../../records/torrent.ts'
 import { Hashing } from '../../table/hashing.ts'
-import * as layout from '../../table/layout.ts'
+import { REQUEST_SAMPLES } from '../../table/layout.ts'
 import type { Store } from '../../table/store.ts'
 import { ALL_SLOTS, SLOT_COUNT, slotAtPosition } from './ring.ts'
 import {
@@ -21,20 +25,21 @@ import {
   type Topology,
 } from './topology.ts'
 
-const { CTRL_IS_SHARDED_OFFSET, CTRL_LOCAL_SHARD_OFFSET, CTRL_SHARD_SEQLOCK_OFFSET, CTRL_SLOTS_OFFSET } =
-  layout
-const { CTRL_SHARD_STATE_OFFSET, REQUEST_SAMPLES } = layout
-
-const STATE_JSON_BYTE_OFFSET = (CTRL_SHARD_STATE_OFFSET + 1) * 4
+const { shardSeqlock: SEQLOCK, isSharded: IS_SHARDED, localShard: LOCAL_SHARD } = CONTROL.offsets
 const OWNER_MASK = 0xff
 /** Flag in a slot's word: this shard owns the slot but is copying it to another. It is never sent. */
 export const FROZEN_FLAG = 0x100
 export const EPOCH_SHIFT = 9
 /** One request in this many is sampled. It is prime, so that periodic load does not skew the sample. */
 const SAMPLE_PERIOD = 13
-/** Word offsets in `slotRequests`, after the counter of each slot. */
-const SAMPLE_COUNT_OFFSET = SLOT_COUNT
-const SAMPLES_OFFSET = SLOT_COUNT + 1
+/** The layout of the store's `slotRequests`. */
+const SLOT_REQUESTS = defineRecord({
+  counts: words(SLOT_COUNT),
+  sampleCount: int32,
+  /** A ring of info_hashes. */
+  samples: words(REQUEST_SAMPLES * INFO_HASH_WORDS),
+})
+const { counts: COUNTS, samples: SAMPLES } = SLOT_REQUESTS.offsets
 
 /** The decoded state at one version. All views of one `Store` share it. */
 type DecodedState = {
@@ -51,35 +56,37 @@ const decodedStates = new WeakMap<Store, DecodedState>()
 
 export class ShardRoutes {
   private readonly store: Store
-  private readonly controlWords: Int32Array
-  private readonly slotRequests: Int32Array
+  private readonly control: Control
+  private readonly slots: Int32Array
+  private readonly slotRequests: EditableViewOf<typeof SLOT_REQUESTS>
   private ringHashing: Hashing | null = null
   private requestsUntilSample = SAMPLE_PERIOD
   private readonly cache: DecodedState
 
   constructor(store: Store) {
     this.store = store
-    this.controlWords = store.controlWords
+    this.control = store.control
+    this.slots = store.control.slots
     this.cache = decodedStates.getOrInsertComputed(store, () => ({
       version: 0,
       state: INITIAL_SHARD_STATE,
       slots: null,
     }))
-    this.slotRequests = store.slotRequests
+    this.slotRequests = SLOT_REQUESTS.over(store.slotRequests)
   }
 
   /** False in a cluster that no other shard has joined. It serves every slot, so callers can skip routing. */
   get isSharded(): boolean {
-    return this.controlWords[CTRL_IS_SHARDED_OFFSET] !== 0
+    return this.store.controlWords[IS_SHARDED] !== 0
   }
 
   get localShard(): number {
-    return this.controlWords[CTRL_LOCAL_SHARD_OFFSET]!
+    return this.store.controlWords[LOCAL_SHARD]!
   }
 
   /** The version of shard 0's configuration that this shard has, or 0 for none. */
   get configVersion(): number {
-    return this.controlWords[layout.CTRL_CONFIG_VERSION_OFFSET]!
+    return this.control.configVersion
   }
 
   /** Returns why this replica must not serve clients, or '' if it may. */
@@ -92,7 +99,7 @@ export class ShardRoutes {
 
   /** A local counter that changes whenever the owners, the served slots or the topology change. */
   get version(): number {
-    return Atomics.load(this.controlWords, CTRL_SHARD_SEQLOCK_OFFSET)
+    return Atomics.load(this.store.controlWords, SEQLOCK)
   }
 
   /**
@@ -112,13 +119,13 @@ export class ShardRoutes {
 
   /** Returns the slot's owner as far as this shard knows. It is this shard while the slot is frozen. */
   ownerOf(slot: number): number {
-    return this.controlWords[CTRL_SLOTS_OFFSET + slot]! & OWNER_MASK
+    return this.slots[slot]! & OWNER_MASK
   }
 
   /** True if this shard's log says that it owns the slot and has not frozen it. */
   serves(slot: number): boolean {
-    const word = Atomics.load(this.controlWords, CTRL_SLOTS_OFFSET + slot)
-    return (word & (OWNER_MASK | FROZEN_FLAG)) === this.controlWords[CTRL_LOCAL_SHARD_OFFSET]
+    const word = Atomics.load(this.slots, slot)
+    return (word & (OWNER_MASK | FROZEN_FLAG)) === this.localShard
   }
 
   /** True if this shard serves the info_hash at words[at]. */
@@ -129,7 +136,7 @@ export class ShardRoutes {
     )
   }
 
-  /** The move of hybrid torrents in progress. A shard takes part in moves from cluster version 8. */
+  /** The move of hybrid torrents in progress. */
   get hybridMove(): HybridMove | undefined {
     return this.topology()?.hybridMove
   }
@@ -164,10 +171,10 @@ export class ShardRoutes {
 
   /** Returns the shard's replicated state. The object is shared until the state changes. */
   state(): ShardState {
-    const { controlWords: c, cache } = this
+    const { control, cache } = this
     for (let version = this.version; version !== cache.version; version = this.version) {
       if ((version & 1) === 1) continue
-      const json = Buffer.from(new Uint8Array(c.buffer, STATE_JSON_BYTE_OFFSET, c[CTRL_SHARD_STATE_OFFSET]))
+      const json = Buffer.from(toBytes(control.shardState).subarray(0, control.shardStateBytes))
       if (this.version !== version) continue
       cache.state = json.length === 0 ? INITIAL_SHARD_STATE : JSON.parse(json.toString())
       cache.version = version
@@ -179,13 +186,13 @@ export class ShardRoutes {
    * Runs a change of the slots under the seqlock, and stores the state that it returns. State machine only.
    */
   update(change: () => ShardState): void {
-    const { controlWords: c, cache } = this
-    Atomics.add(c, CTRL_SHARD_SEQLOCK_OFFSET, 1)
+    const { control, cache } = this
+    Atomics.add(this.store.controlWords, SEQLOCK, 1)
     cache.state = change()
-    c[CTRL_SHARD_STATE_OFFSET] = Buffer.from(c.buffer, STATE_JSON_BYTE_OFFSET).write(
-      JSON.stringify(cache.state),
-    )
-    cache.version = Atomics.add(c, CTRL_SHARD_SEQLOCK_OFFSET, 1) + 1
+    const json = Buffer.from(JSON.stringify(cache.state))
+    toBytes(control.shardState).set(json)
+    control.shardStateBytes = json.length
+    cache.version = Atomics.add(this.store.controlWords, SEQLOCK, 1) + 1
   }
 
   /** Returns null if the cluster is not sharded, or is a new shard that has not reached shard 0 yet. */
@@ -211,45 +218,43 @@ export class ShardRoutes {
    * an occasional lost increment does not matter.
    */
   countRequest(slot: number, words: Int32Array, at: number): void {
-    const { slotRequests } = this
-    slotRequests[slot]!++
+    const { slotRequests } = this.store
+    slotRequests[COUNTS + slot]!++
     if (--this.requestsUntilSample > 0) return
     this.requestsUntilSample = SAMPLE_PERIOD
-    const sample = SAMPLES_OFFSET + (slotRequests[SAMPLE_COUNT_OFFSET]!++ & (REQUEST_SAMPLES - 1)) * 5
-    for (let i = 0; i < 5; i++) slotRequests[sample + i] = words[at + i]!
+    const sample = this.slotRequests.sampleCount++ & (REQUEST_SAMPLES - 1)
+    copyWords(words, at, slotRequests, SAMPLES + sample * INFO_HASH_WORDS, INFO_HASH_WORDS)
   }
 
   /** Returns the number of requests that this replica has counted for each slot, modulo 2^32. */
   requestCounts(): Int32Array {
-    return this.slotRequests.slice(0, SLOT_COUNT)
+    return this.slotRequests.counts.slice()
   }
 
   /** Returns the info_hashes (hex) of the sampled requests among the last `requests` ones. */
   recentSamples(requests: number): string[] {
-    const { slotRequests } = this
+    const { sampleCount, samples } = this.slotRequests
     const count = Math.min(REQUEST_SAMPLES, Math.floor(requests / SAMPLE_PERIOD))
     return Array.from({ length: count }, (_, age) => {
-      const sample = (slotRequests[SAMPLE_COUNT_OFFSET]! - 1 - age) & (REQUEST_SAMPLES - 1)
-      return Buffer.from(slotRequests.buffer, (SAMPLES_OFFSET + sample * 5) * 4, 20).toString('hex')
+      const at = ((sampleCount - 1 - age) & (REQUEST_SAMPLES - 1)) * INFO_HASH_WORDS
+      return Buffer.from(samples.slice(at, at + INFO_HASH_WORDS).buffer).toString('hex')
     })
   }
 
   private readSlots(): NonNullable<DecodedState['slots']> {
     const { version, cache } = this
     if (version !== cache.slots?.version) {
-      const words = ALL_SLOTS.map((slot) => this.controlWords[CTRL_SLOTS_OFFSET + slot]! & ~FROZEN_FLAG)
+      const words = ALL_SLOTS.map((slot) => this.slots[slot]! & ~FROZEN_FLAG)
       cache.slots = { version, words, owners: words.map((word) => word & OWNER_MASK) }
     }
     return cache.slots
   }
 
-  /** Creates the ring's hash function. `Hashing` reads its key from a control block, so it gets its own. */
+  /** Creates the ring's hash function. */
   private loadRingKey(): Hashing | null {
     const ringKey = this.topology()?.ringKey
     if (ringKey === undefined) return null
-    const words = new Int32Array(layout.CONTROL_BLOCK_WORDS)
-    words.set(ringKey, layout.CTRL_HASH_KEY_OFFSET)
-    this.ringHashing = new Hashing(words)
+    this.ringHashing = new Hashing(Int32Array.from(ringKey))
     return this.ringHashing
   }
 }

@@ -19,16 +19,16 @@ export const registrationFields = {
   hybridCapacity: count,
   /** Number of access list entries that it can hold. */
   accessCapacity: count,
-  /** Its `--peer-details`. Absent while its leader runs release 0.6.0. */
-  peerDetails: v.optional(flag),
+  /** Its `--peer-details`. */
+  peerDetails: flag,
 }
 
 const shardInfoSchema = relayedObject({
   ...registrationFields,
   /** Rises with each registration, from 0 for shard 0. It tells apart shards that had the same number. */
   serial: count,
-  /** Is higher than that of the shard that had the number before. If it is absent, the serial stands in. */
-  generation: v.exactOptional(count),
+  /** Is higher than that of the shard that had the number before. */
+  generation: count,
   phase: v.picklist(['standby', 'active', 'draining', 'retiring', 'removed']),
   /** Number of learners that the coordinator requests for the shard because it has a hot torrent. */
   readReplicas: count,

@@ -96,10 +96,6 @@ export function isCurrentShard(topology: Topology | null, id: number, serial: nu
   return findShard(topology, id)?.serial === serial && findShard(topology, id)?.phase !== 'removed'
 }
 
-export function generationOf({ generation, serial }: ShardInfo): number {
-  return generation ?? serial
-}
-
 /**
  * Returns the shards of `other` whose registration or removal `topology` lacks. If a recovery let two
  * clusters register with one number, the earlier one counts, because it is more likely to have data.
@@ -108,7 +104,7 @@ export function shardsUnknownTo(topology: Topology, other: Topology): ShardInfo[
   return other.shards.filter((shard) => {
     const known = findShard(topology, shard.id)
     if (known?.clusterId === shard.clusterId) return shard.phase === 'removed' && known.phase !== 'removed'
-    return !known || (generationOf(shard) - generationOf(known) || known.serial - shard.serial) > 0
+    return !known || (shard.generation - known.generation || known.serial - shard.serial) > 0
   })
 }
 
