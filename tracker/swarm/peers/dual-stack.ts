@@ -39,6 +39,7 @@ export function findPeerByTag(store: Store, k: number, v6: boolean, tag: number)
   const set = store.setsOf(v6)
   for (let i = 0; i < 2; i++) {
     const at = setOf(pair, i === 1)
+    if (sizeOfSet(set, at) === 0) continue
     const peerSlot =
       depthOfSet(set, at) < 0
         ? family.scanForTag(rootOfSet(set, at), sizeOfSet(set, at), tag)

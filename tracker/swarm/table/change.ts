@@ -40,7 +40,7 @@ export const {
   peerId: CHANGE_PEER_DETAILS_OFFSET,
   passkey: CHANGE_PASSKEY_OFFSET,
 } = CHANGE.offsets
-const ADDRESS = CHANGE.offsets.address
+const { address: ADDRESS, infoHash: INFO_HASH } = CHANGE.offsets
 const { peerId: DETAILS_IN_BODY, passkey: PASSKEY_IN_BODY } = CHANGE_BODY.offsets
 const FULL_BODY_WORDS = CHANGE_BODY.wordCount
 
@@ -87,7 +87,7 @@ export function addressWordCount(v6: boolean): number {
 
 /** Returns the offset of the body of the logged change record at words[at]. */
 export function loggedBodyOffset(words: Int32Array, at: number): number {
-  return at + ADDRESS + addressWordCount(hasIpv6(words[at]!))
+  return at + loggedHeadWordCount(words[at]!)
 }
 
 /** Returns the offset of the peer details of the logged change record at words[at], or -1 if it has none. */
@@ -161,7 +161,11 @@ export function clientCodes(...prefixes: string[]): number[] {
 
 /** Returns the size of a change record in the Raft log, in 32-bit words. */
 export function loggedRecordWordCount(word0: number): number {
-  return ADDRESS + addressWordCount(hasIpv6(word0)) + loggedBodyWordCount(word0)
+  return loggedHeadWordCount(word0) + loggedBodyWordCount(word0)
+}
+
+function loggedHeadWordCount(word0: number): number {
+  return (word0 & IPV6_FLAG) === 0 ? ADDRESS + 1 : INFO_HASH
 }
 
 function loggedBodyWordCount(word0: number): number {

@@ -171,8 +171,9 @@ export class PeerSetPool {
    * concurrent write the search terminates and stays in bounds, but its result is arbitrary.
    */
   findByLookupKey(sets: Int32Array, at: number): number {
-    if (depthOfSet(sets, at) < 0)
-      return this.scanForKey(rootOfSet(sets, at), Math.min(sizeOfSet(sets, at), UNITS_PER_PAGE))
+    const size = sizeOfSet(sets, at)
+    if (size === 0) return -1
+    if (depthOfSet(sets, at) < 0) return this.scanForKey(rootOfSet(sets, at), Math.min(size, UNITS_PER_PAGE))
     const page = this.leafPageForHash(sets, at, this.hashLookupKey())
     return this.scanForKey(
       page * UNITS_PER_PAGE,

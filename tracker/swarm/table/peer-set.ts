@@ -30,7 +30,7 @@ export function formOfSet(sets: Int32Array, at: number): number {
 
 /** Returns the depth of a set's directory. It is negative if the set is empty or one block. */
 export function depthOfSet(sets: Int32Array, at: number): number {
-  return formOfSet(sets, at) - FIRST_HASHED_FORM
+  return (sets[at + SIZE_AND_FORM]! >>> SIZE_BITS) - FIRST_HASHED_FORM
 }
 
 export function hashedFormOf(depth: number): number {

@@ -49,7 +49,7 @@ import { readSettings, type Settings } from './settings.ts'
 
 const { UNITS_PER_PAGE } = layout
 const { setOf, sizeOfSet } = peerSet
-// Every announce or join uses these fields. Through views, applying a join took about 18 % longer.
+// Every announce or join uses these fields. V8 does not inline the accessors of views here.
 const TORRENT_WORDS = TORRENT.wordCount
 const EXTENSION_WORDS = EXTENSION.wordCount
 const {
