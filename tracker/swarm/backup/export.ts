@@ -8,6 +8,7 @@ import { exportHybridPairs } from '../accounting/hybrid-pairs.ts'
 import { isHidden, isStaged } from '../credentials/credentials.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
+import { COUNTER_NAMES } from '../records/counters.ts'
 import { CREDENTIAL } from '../records/credential.ts'
 import { memoryOf, toWords, wordsOf } from '../records/record.ts'
 import { readHandOverChunk } from '../slots/hand-over.ts'
@@ -99,7 +100,7 @@ function configurationOf(store: Store, hasCredentials: boolean) {
     hybrids: exportHybridPairs(store),
     state: Int32Array.of(
       ...STATE_FIELDS.map((name) => Number(store.control[name])),
-      ...store.control.counters,
+      ...store.control.counters.subarray(0, COUNTER_NAMES.length),
     ),
   } satisfies Partial<Record<RecordKind, Int32Array>>
 }

@@ -1,8 +1,7 @@
 // The control block: the swarm table's global state, as one record. A snapshot copies all of it at its start,
 // so the state machine writes it without copy-on-write. A seqlock is odd during a write. The record must
-// fit into one block of a snapshot.
+// fit into one block of a snapshot. Add new fields at the end, where older snapshots have zeros.
 
-import { COUNTER_NAMES } from './counters.ts'
 import { arrayOf, bits, flag, float64, int32, oneOf, uint32, uint53, words } from './fields.ts'
 import { defineRecord, type EditableViewOf } from './record.ts'
 
@@ -33,6 +32,8 @@ export const SIGNING_KEYS = defineRecord({
 /** The part that shard 0 copies to the other shards, in this order (slots/config.ts). */
 export const CONFIGURATION = defineRecord({
   ...SETTINGS.fields,
+  /** A new setting takes its words from here, so that no other field moves. */
+  spareWords: words(16),
   /** 0 if both client lists are empty (table/client-lists.ts). */
   clientListsChecksum: int32,
   /** The keys of UDP connection IDs (credentials/connection-id.ts). */
@@ -66,6 +67,7 @@ export const TABLE_STATE = defineRecord({
   oldestAtGrowth: float64,
 })
 const MAX_RECORD_TABLES = 24
+const MAX_COUNTERS = 64
 
 /** The state of a pool of peers or tags (table/family.ts). */
 export const UNIT_POOL = defineRecord({
@@ -107,7 +109,7 @@ export const CONTROL = defineRecord({
   grownMiB: int32,
   growthSeqlock: int32,
   ...CONFIGURATION.fields,
-  counters: words(COUNTER_NAMES.length),
+  counters: words(MAX_COUNTERS),
   tableStates: arrayOf(TABLE_STATE, MAX_RECORD_TABLES),
   lastBatches: arrayOf(LAST_BATCH, MAX_BATCH_TRACKED_MEMBERS),
   /** The ID of the last restore, and how many of its torrents, peers and publications did not fit. */
