@@ -5,7 +5,7 @@ import { FLOOD_SCENARIOS } from './flood.ts'
 import { FORGED_PASSKEYS } from './forged-passkeys.ts'
 import { HTTP_SCENARIOS } from './http.ts'
 import { ORDINARY_SCENARIOS } from './ordinary.ts'
-import { PASSKEY_THROUGHPUT } from './passkeys.ts'
+import { PASSKEY_SCENARIOS } from './passkeys.ts'
 import { RIVAL_NAMES } from './servers.ts'
 import { UDP_SCENARIOS } from './udp.ts'
 
@@ -14,7 +14,7 @@ await runBenchmarks('tracker', {
   scenarios: [
     ...ORDINARY_SCENARIOS,
     ...UDP_SCENARIOS,
-    PASSKEY_THROUGHPUT,
+    ...PASSKEY_SCENARIOS,
     FORGED_PASSKEYS,
     ...HTTP_SCENARIOS,
     ...FLOOD_SCENARIOS,

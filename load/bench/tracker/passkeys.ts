@@ -1,5 +1,4 @@
-// Compares the UDP throughput of a tracker that requires one of a million imported passkeys with that of an
-// open tracker.
+// Measures the UDP throughput of a tracker that requires imported passkeys.
 
 import { randomBytes } from 'node:crypto'
 import { writeFileSync } from 'node:fs'
@@ -8,8 +7,8 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { type LoadSockets, SEGMENT_BYTES } from '../../generator/sockets.ts'
 import { residentBytes } from '../../stats/process-cost.ts'
-import type { Scenario } from '../runner.ts'
-import { REFRESHES } from '../udp-load.ts'
+import type { Bench, Scenario } from '../runner.ts'
+import { JOINS, REFRESHES } from '../udp-load.ts'
 import { skepServer, startServer } from './servers.ts'
 import { compareSaturated, preloadTracker, startTrackers, udpTraffic } from './udp.ts'
 
@@ -67,43 +66,55 @@ function withPasskeys(sockets: LoadSockets, passkeys: Uint8Array): LoadSockets {
   }
 }
 
-export const PASSKEY_THROUGHPUT: Scenario = {
-  name: 'passkeys/throughput',
-  description: 'UDP refreshes with a million imported passkeys, and without',
-  rounds: 15,
-  async run(bench) {
-    const passkeys = Array.from({ length: bench.size(1_000_000, 5000) }, () =>
-      randomBytes(PASSKEY_CHARS / 2).toHex(),
-    )
-    const file = join(bench.newFolder('passkeys'), 'passkeys.csv')
-    writeFileSync(file, passkeys.map((passkey, i) => `user${i},${passkey}\n`).join(''))
-    const traffic = udpTraffic(bench)
-    // A UDP scrape cannot carry a passkey.
-    const work = { ...REFRESHES, mix: [1000, 0, 1] } as const
-    const wrapSockets = (sockets: LoadSockets) => withPasskeys(sockets, Buffer.from(passkeys.join('')))
-    const trackers = await startTrackers(
+/** Starts a tracker of each checkout that requires one of `count` passkeys, and preloads it. */
+async function startPrivateTrackers(bench: Bench, count: number) {
+  const passkeys = Array.from({ length: count }, () => randomBytes(PASSKEY_CHARS / 2).toHex())
+  const file = join(bench.newFolder('passkeys'), 'passkeys.csv')
+  writeFileSync(file, passkeys.map((passkey, i) => `user${i},${passkey}\n`).join(''))
+  const wrapSockets = (sockets: LoadSockets) => withPasskeys(sockets, Buffer.from(passkeys.join('')))
+  const trackers = []
+  for (const { name, tree } of bench.checkouts) {
+    const port = await freePort()
+    const server = await startServer(
       bench,
-      bench.checkouts.map((checkout) => skepServer(checkout)),
-      traffic,
+      skepServer({ name: `${name}, passkeys`, tree }, { 'control-port': port }),
+      udpTraffic(bench),
     )
-    for (const { name, tree } of bench.checkouts) {
-      const port = await freePort()
-      const server = await startServer(
-        bench,
-        skepServer({ name: `${name}, passkeys`, tree }, { 'control-port': port }),
-        traffic,
-      )
-      const ctl = (...args: string[]) =>
-        runSkep(['ctl', ...args, `--control-port=${port}`, `--data-dir=${server.folder}/data`], { tree })
-      const [startMs, bytesBefore] = [performance.now(), residentBytes([server.program.pid])]
-      await ctl('passkeys', 'import', file)
-      bench.report.add('import', name, {
-        'time, s': (performance.now() - startMs) / 1000,
-        'added memory, MB': (residentBytes([server.program.pid]) - bytesBefore) / 1e6,
-      })
-      await ctl('settings', 'set', 'passkeys=required')
-      trackers.push(await preloadTracker(bench, server, { work, wrapSockets }))
-    }
-    await compareSaturated(bench, trackers, work)
-  },
+    const ctl = (...args: string[]) =>
+      runSkep(['ctl', ...args, `--control-port=${port}`, `--data-dir=${server.folder}/data`], { tree })
+    const [startMs, bytesBefore] = [performance.now(), residentBytes([server.program.pid])]
+    await ctl('passkeys', 'import', file)
+    bench.report.add('import', name, {
+      'time, s': (performance.now() - startMs) / 1000,
+      'added memory, MB': (residentBytes([server.program.pid]) - bytesBefore) / 1e6,
+    })
+    await ctl('settings', 'set', 'passkeys=required')
+    trackers.push(await preloadTracker(bench, server, { work: ANNOUNCES_ONLY, wrapSockets }))
+  }
+  return trackers
 }
+
+/** A UDP scrape cannot carry a passkey. */
+const ANNOUNCES_ONLY = { ...REFRESHES, mix: [1000, 0, 1] } as const
+
+export const PASSKEY_SCENARIOS: readonly Scenario[] = [
+  {
+    name: 'passkeys/throughput',
+    description: 'UDP refreshes with a million imported passkeys, and without',
+    rounds: 15,
+    async run(bench) {
+      const servers = bench.checkouts.map((checkout) => skepServer(checkout))
+      const open = await startTrackers(bench, servers, udpTraffic(bench))
+      const closed = await startPrivateTrackers(bench, bench.size(1_000_000, 5000))
+      await compareSaturated(bench, [...open, ...closed], ANNOUNCES_ONLY)
+    },
+  },
+  {
+    name: 'passkeys/joins',
+    description: 'UDP joins with 100,000 passkeys, each accounted and synced to disk',
+    async run(bench) {
+      const trackers = await startPrivateTrackers(bench, bench.size(100_000, 5000))
+      await compareSaturated(bench, trackers, { ...JOINS, window: 128 })
+    },
+  },
+]
