@@ -330,7 +330,6 @@ export function tableCapacityBytes(store: Store): number {
   if (control.passkeys === 'off')
     notFilledByClients.push(
       ...[accounts, sessions].flatMap(({ region, chains }) => [region, chains]),
-      store.sessionCounts.chains,
       store.forgottenClients.region,
       transfers.region,
     )

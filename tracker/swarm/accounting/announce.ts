@@ -65,17 +65,18 @@ export function decodeAnnounce(store: Store, words: Int32Array, at: number): Ann
     uploaded: readUint64(words, body + UPLOADED),
     left: Math.max(minLeft, readUint64(words, body + LEFT)),
     key: words[body + KEY]!,
-    endpoint: hashPeerIdentity(
-      header >>> 16,
-      address[0]!,
-      address[1] ?? 0,
-      address[2] ?? 0,
-      address[3] ?? 0,
-      1,
-    ),
+    endpoint: hashEndpoint(header, address),
     isIpv6,
     now: store.timeSeconds,
   }
+}
+
+/** Hashes the address and the port, or a browser's peer_id. */
+function hashEndpoint(header: number, address: Int32Array): number {
+  const port = header >>> 16
+  return address.length === 1
+    ? hashPeerIdentity(port, address[0]!, 0, 0, 0, 1)
+    : hashPeerIdentity(port, address[0]!, address[1]!, address[2]!, address[3]!, 1)
 }
 
 function eventOf(header: number): Report['event'] {

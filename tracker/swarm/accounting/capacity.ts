@@ -5,8 +5,8 @@ import { approximateMemoryBytes } from '../table/layout.ts'
 import { NEARLY_FULL_FRACTION, type Store } from '../table/store.ts'
 import { shrinkingShareOf } from './shrinking-share.ts'
 
-/** The chains of accounts, sessions and session counts, and the forgotten clients, have one word each. */
-const FIXED_WORDS_PER_SESSION = 4
+/** The chains of accounts and of sessions, and the forgotten clients, have one word each. */
+const FIXED_WORDS_PER_SESSION = 3
 
 /**
  * Returns the number of accounts, and of sessions, that fit into the part of `--memory` that the swarms leave

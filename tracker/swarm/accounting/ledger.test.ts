@@ -209,6 +209,23 @@ test('one passkey holds at most a quarter of the sessions, and a forgotten clien
   assert.equal(site.totalsOf('ada').down, share + 2)
 })
 
+test('a new passkey does not inherit the sessions of the revoked one in its slot', () => {
+  const site = new TestSite()
+  const share = maxAccounts(SMALL_LIMITS) / 4
+  const joinAll = (each: TestSite) => {
+    for (let peerId = 1; peerId <= share + 10; peerId++) each.announce({ peerId }, START, { down: 1 })
+  }
+  joinAll(site)
+  site.applier.apply(revokeCredentialEntry({ kind: 'passkey', name: 'ada' }))
+  const renewed = new TestSite(site.store)
+  renewed.announce({ peerId: 999 }, START, { down: 1 })
+  assert.equal(renewed.totalsOf().down, 1)
+  // Dropping the old sessions must not make room for the new passkey beyond its share.
+  renewed.advanceSeconds(130)
+  joinAll(renewed)
+  assert.equal(renewed.totalsOf().down, share)
+})
+
 test('a completion counts once in the scrape, although its session makes room for the next one', () => {
   const site = new TestSite()
   const run = () => site.announce({}, START, { event: 'completed', left: 0 }, { event: 'stopped', left: 0 })

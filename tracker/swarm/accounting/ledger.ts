@@ -12,8 +12,8 @@
 // A restore or a recovery *rolls back* all sessions, and a lost shard loses some. Every client then counts as
 // forgotten, for as long as a session would have stayed.
 
-import { peekCredential } from '../credentials/credentials.ts'
-import { PASSKEY_KEY, SESSION, type StoredSession } from '../records/accounting.ts'
+import { peekCredential, slotOfNumber } from '../credentials/credentials.ts'
+import { SESSION, type StoredSession } from '../records/accounting.ts'
 import { clearRecord, copyRecord, wordsOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 import { MAX_INTERVALS_WITHOUT_COMMIT } from './account-finder.ts'
@@ -38,7 +38,6 @@ export class SessionLedger {
   private readonly sessions: Store['sessions']
   /** A session outside the table. */
   private readonly scratch = SESSION.create()
-  private readonly passkeyKey = PASSKEY_KEY.create()
 
   constructor(store: Store) {
     this.store = store
@@ -192,21 +191,16 @@ export class SessionLedger {
   }
 
   private sessionCountOf(passkey: number): number {
-    return this.peekSessionCount(passkey)?.count ?? 0
+    const record = this.store.sessionCounts.peek(slotOfNumber(passkey))
+    return record.passkey === passkey ? record.count : 0
   }
 
   private addToSessionCount(passkey: number, change: number): void {
-    const { sessionCounts } = this.store
-    // The table has room for one count per session.
-    const record = this.peekSessionCount(passkey) ?? sessionCounts.insert(this.passkeyKey)!
-    sessionCounts.edit(record).count += change
-    if (record.count === 0) sessionCounts.remove(record)
-  }
-
-  private peekSessionCount(passkey: number) {
-    const { sessionCounts } = this.store
-    this.passkeyKey.passkey = passkey
-    const index = sessionCounts.findIndex(this.passkeyKey)
-    return index < 0 ? null : sessionCounts.peek(index)
+    // A revoked passkey opens no more sessions, and its slot may have a new owner.
+    if (peekCredential(this.store, passkey) === null) return
+    const count = Math.max(0, this.sessionCountOf(passkey) + change)
+    const record = this.store.sessionCounts.editAt(slotOfNumber(passkey))
+    record.passkey = passkey
+    record.count = count
   }
 }

@@ -110,7 +110,7 @@ export function isBarredLeecher(store: Store, word0: number, passkey: number): b
 }
 
 /** Returns the only slot that can hold the credential with this number. */
-function slotOfNumber(number: number): number {
+export function slotOfNumber(number: number): number {
   const position = number & (SLOTS_PER_GROUP - 1)
   const slot = (number >>> SLOT_GROUP_SHIFT) * SLOTS_PER_GROUP + position
   // No record matches a number beyond the table, so any slot will do for it.

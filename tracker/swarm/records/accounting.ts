@@ -137,9 +137,8 @@ export const SESSION = defineRecord({
 })
 export type StoredSession = ViewOf<typeof SESSION>
 
-export const PASSKEY_KEY = defineRecord({ passkey: int32 })
-/** The number of a passkey's sessions, unless it has none. */
-export const SESSION_COUNT = defineRecord({ next: int32, ...PASSKEY_KEY.fields, count: int32 })
+/** The number of a passkey's sessions. It has the index of the passkey's slot, which a later one may reuse. */
+export const SESSION_COUNT = defineRecord({ passkey: int32, count: int32 })
 
 const ORIGIN_SERIAL_BITS = 13
 /** A transfer stores the serial of its origin modulo this number. */

@@ -10,7 +10,6 @@ import {
   ACCOUNT_KEY,
   HYBRID_KEY,
   HYBRID_PAIR,
-  PASSKEY_KEY,
   PRESENCE_LINE,
   SESSION,
   SESSION_COUNT,
@@ -213,7 +212,7 @@ export class Store {
     this.credentials = new RecordArray(memory, 'credentials', CREDENTIAL, () => layout.MAX_CREDENTIALS)
     this.accounts = new HashTable(memory, 'accounts', ACCOUNT, ACCOUNT_KEY, maxAccounts)
     this.sessions = new HashTable(memory, 'sessions', SESSION, SESSION_KEY, maxAccounts)
-    this.sessionCounts = new HashTable(memory, 'sessionCounts', SESSION_COUNT, PASSKEY_KEY, maxAccounts)
+    this.sessionCounts = new RecordArray(memory, 'sessionCounts', SESSION_COUNT, () => layout.MAX_CREDENTIALS)
     this.forgottenClients = new RecentKeys(memory, 'forgottenClients', maxAccounts)
     this.transfers = new RecordRing(memory, 'transfers', TRANSFER, (limits) => limits.feedLines)
     this.presenceLines = new RecordRing(memory, 'presenceLines', PRESENCE_LINE, (limits) => limits.feedLines)
@@ -506,11 +505,11 @@ export class Store {
   /** Approximate memory used by torrents, peers and publications, in bytes. */
   get swarmBytesInUse(): number {
     return (
-      4 * (this.torrentCount * TORRENT_WORDS + 2 ** this.control.indexLog2Size) +
+      4 * (this.torrentCount * TORRENT_WORDS + (1 << this.control.indexLog2Size)) +
       this.peers4.bytesInUse +
       this.peers6.bytesInUse +
       this.identityTags.bytesInUse +
-      this.publicationBlocks.region.usedWords.byteLength
+      4 * this.publicationBlocks.region.size.usedWords()
     )
   }
 
