@@ -10,6 +10,8 @@
 
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import { CONTROL, MAX_SHARD_STATE_BYTES } from '../records/control.ts'
+import { int32 } from '../records/fields.ts'
+import { defineRecord } from '../records/record.ts'
 import type {
   ChunkKind,
   HandOverCommand,
@@ -37,6 +39,9 @@ export const MAX_TOPOLOGY_BYTES = MAX_SHARD_STATE_BYTES - 8192
 
 /** Maximum number of unfinished imports. They fit into the rest of that space. */
 const MAX_IMPORTS = 4
+
+/** An item of a `merge` command's payload: a slot and its word (ring/routes.ts). */
+const MERGED_SLOT = defineRecord({ slot: int32, word: int32 })
 
 export class ShardApplier {
   private readonly table: TableWriter
@@ -101,8 +106,7 @@ export class ShardApplier {
       let hasLostSlots = false
       // The slots of a later shard with the same number are not this shard's.
       if (!isMember) for (const slot of ALL_SLOTS) Atomics.or(slotWords, slot, FROZEN_FLAG)
-      for (let i = 0; isMember && i < slots.length; i += 2) {
-        const [slot, word] = [slots[i]!, slots[i + 1]!]
+      for (const { slot, word } of isMember ? MERGED_SLOT.decodeAll(slots) : []) {
         // The higher epoch wins. After a recovery, an epoch can have two owners, and the higher one wins.
         if (word <= (slotWords[slot]! & ~FROZEN_FLAG)) continue
         hasLostSlots ||= routes.ownerOf(slot) === routes.localShard
@@ -174,7 +178,7 @@ export class ShardApplier {
     if (!begun && importBlocker(this.routes, configVersion, migration.slots) !== '') return
     if ((begun?.chunks ?? 0) !== index || begun?.isOverCapacity) return
     const isOverCapacity = !importChunk(this.table, kind, payload)
-    const latest = { ...(begun ?? migration), chunks: index + 1, isOverCapacity }
+    const latest = { ...(begun ?? storedFormOf(migration)), chunks: index + 1, isOverCapacity }
     const incoming = incomingOf([latest, ...imports.filter((each) => each !== begun)])
     this.routes.update(() => ({ ...state, incoming }))
   }
@@ -205,6 +209,14 @@ export class ShardApplier {
     applyHandOver(this.table.store, command, payload)
     this.routes.update(() => ({ ...state, handOvers: { ...positions, [command.serial]: command.to } }))
   }
+}
+
+/**
+ * Returns another shard's migration without unknown fields and repeated slots. Imports have no slot in
+ * common, so this bounds their size in the shard's state.
+ */
+function storedFormOf({ from, fromSerial, to, toSerial, attempt, term, slots }: Migration): Migration {
+  return { from, fromSerial, to, toSerial, attempt, term, slots: [...new Set(slots)] }
 }
 
 export function isSameAttempt(a: Migration, b: MergeCommand['finishedImport']): boolean {
