@@ -23,8 +23,9 @@ export function findBatchFormatError(
   incarnation: number,
   number: number,
 ): string | null {
-  const words = toWords(section)
-  if (section.length % 4 !== 0 || words.length < MEMBER_BATCH.wordCount)
+  const { buffer, byteOffset, length } = section
+  const words = byteOffset % 4 === 0 ? new Int32Array(buffer, byteOffset, length >>> 2) : toWords(section)
+  if (length % 4 !== 0 || words.length < MEMBER_BATCH.wordCount)
     return 'the batch is shorter than its header, or its length is not a multiple of 4 bytes'
   const batch = MEMBER_BATCH.over(words)
   if (batch.member !== member) return 'wrong member ID'

@@ -29,8 +29,11 @@ type SocketOwner = Control['socketOwners'][number]
  * has none.
  */
 export function ownerBitOf(store: Store, member: number, incarnation: number): number {
-  const owner = liveOwnersOf(store, member).find((each) => each.incarnation === incarnation)
-  return owner === undefined ? 0 : bitOf(store, owner)
+  if (store.control.liveOwnerMask === 0) return 0
+  const index = store.socketOwners.findIndex(
+    (owner) => owner.state === 'live' && owner.member === member && owner.incarnation === incarnation,
+  )
+  return index < 0 ? 0 : 1 << index
 }
 
 /** True if another run of a member's process than `incarnation` still owns WebSocket peers. */
