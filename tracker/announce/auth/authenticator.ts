@@ -79,7 +79,7 @@ export class Authenticator {
 
   /**
    * Authenticates a request for `count` torrents whose info_hashes are at words[at..]. Returns 'accepted'
-   * or a rejection code (rejections.ts).
+   * or an AuthFailure (rejections.ts).
    */
   authenticate(credential: PresentedCredential, words: Int32Array, at: number, count = 1): AuthResult {
     this.lastAdmittedCredentialId = 0
@@ -193,7 +193,7 @@ export class Authenticator {
 
   /**
    * Checks the change record at words[at..], which another replica has authenticated, against this replica's
-   * state. Returns a rejection code if its credential was revoked or one is now required.
+   * state. Returns an AuthFailure if its credential was revoked or one is now required.
    */
   reauthenticateChange(words: Int32Array, at: number): AuthResult {
     const word0 = words[at]!
@@ -215,7 +215,7 @@ export class Authenticator {
   }
 
   /**
-   * Called after the announce at words[at..] (change.ts) was committed. Returns a rejection code if a passkey
+   * Called after the announce at words[at..] (change.ts) was committed. Returns an AuthFailure if a passkey
    * rule kept its peer out of the swarm, and 'accepted' otherwise.
    */
   resultAfterCommit(words: Int32Array, at: number, isPeerInSwarm: boolean): AuthResult {

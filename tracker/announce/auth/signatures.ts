@@ -41,7 +41,7 @@ export class SignatureVerifier {
     this.maxRememberedNonces = maxNonces
   }
 
-  /** Verifies a signature. Returns 'accepted' or a rejection code (rejections.ts). */
+  /** Verifies a signature. Returns 'accepted' or an AuthFailure (rejections.ts). */
   verify(
     { kind, credentialNumber, mac, signedBytes, signedAtUnixSeconds, nonce }: PresentedCredential,
     nowSeconds: number,

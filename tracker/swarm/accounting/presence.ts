@@ -12,7 +12,7 @@ import {
   PRESENCE_LINE,
   type PresenceLine,
 } from '../records/accounting.ts'
-import { clearRecord, copyRecord, isEqual } from '../records/record.ts'
+import { clearRecord, copyRecord, isEqual, toBytes } from '../records/record.ts'
 import { isWebPeer, portOf } from '../table/change.ts'
 import { setChecksum, tryCopyChecksummed } from '../table/record-ring.ts'
 import type { Store } from '../table/store.ts'
@@ -184,11 +184,11 @@ function decodeLine(line: PresenceLine): Presence {
     event,
     time,
     name: decodeName(line.name),
-    infoHash: new Uint8Array(bytesOf(line.infoHash)),
+    infoHash: toBytes(line.infoHash).slice(),
     session: {
       id: sessionIdOf(line),
-      peerId: bytesOf(line.peerId).toString('hex'),
-      address: line.isWebPeer ? '' : formatAddress(bytesOf(line.address), 0),
+      peerId: Buffer.from(toBytes(line.peerId)).toString('hex'),
+      address: line.isWebPeer ? '' : formatAddress(toBytes(line.address), 0),
       port: line.port,
       leftBytes: line.leftBytes,
     },
@@ -199,11 +199,7 @@ function decodeLine(line: PresenceLine): Presence {
 function sessionIdOf({ passkey, infoHash, peerId, isInV2Swarm }: PresenceLine): string {
   const client = (hashPeerId(peerId, 0) ^ (isInV2Swarm ? V2_SWARM_ID_MASK : 0)) >>> 0
   const start = Int32Array.of(passkey, ...infoHash.subarray(0, 2))
-  return bytesOf(start).toString('hex') + client.toString(16).padStart(8, '0')
-}
-
-function bytesOf(words: Int32Array): Buffer {
-  return Buffer.from(words.buffer, words.byteOffset, words.byteLength)
+  return Buffer.from(start.buffer).toString('hex') + client.toString(16).padStart(8, '0')
 }
 
 export function resyncAt(time: number): Presence {

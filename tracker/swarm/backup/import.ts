@@ -79,7 +79,9 @@ export async function importBackup(
     return null
   // Front ends load the signing keys only when the revision of the credentials changes.
   changeCredentials(store, () => {
-    for (const [i, name] of STATE_FIELDS.entries()) Reflect.set(store.control, name, state[i] ?? 0)
+    for (const [i, name] of STATE_FIELDS.entries())
+      if (name === 'areNetworksDenied') store.control[name] = Boolean(state[i])
+      else store.control[name] = state[i] ?? 0
     store.control.counters = state.subarray(STATE_FIELDS.length)
   })
   return lostPeers

@@ -9,7 +9,7 @@
 
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord, MAX_CREDENTIAL_NAME_BYTES } from '../records/credential.ts'
-import { copyRecord, type RecordView } from '../records/record.ts'
+import { areWordsEqual, copyRecord, type RecordView } from '../records/record.ts'
 import { HAS_PASSKEY_FLAG, isLeave, SEEDER_FLAG } from '../table/change.ts'
 import { MAX_CREDENTIALS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
@@ -152,7 +152,7 @@ export class CredentialLookup {
   }
 
   get isValidForAllTorrents(): boolean {
-    return this.record.isImported || wordsEqual(this.infoHash, 0, ANY_TORRENT)
+    return this.record.isImported || areWordsEqual(this.infoHash, 0, ANY_TORRENT, 0, ANY_TORRENT.length)
   }
 
   /** Loads the credential with this number. Returns false if it does not exist or was revoked. */
@@ -189,7 +189,12 @@ export class CredentialLookup {
       let slot = credentialIndex[head]! - 1
       for (let steps = 0; slot >= 0 && steps < MAX_CHAIN_STEPS; steps++) {
         const isCandidate = words[slot * CREDENTIAL.wordCount + field] === key[0] && this.loadSlot(slot)
-        if (isCandidate && record.kind === kind && wordsEqual(record.memory.words, field, key)) return true
+        if (
+          isCandidate &&
+          record.kind === kind &&
+          areWordsEqual(record.memory.words, field, key, 0, key.length)
+        )
+          return true
         slot = credentialIndex[linkOffsetOf(index, slot)]! - 1
       }
       // If a slot was reused meanwhile, its link may have led into another chain.
@@ -305,12 +310,6 @@ export function readCredentialPage(
     if (credential?.kind === kind) credentials.push(credential)
   }
   return { credentials, nextPageSlot: 0 }
-}
-
-/** True if the words from words[at] on are those of `other`. */
-export function wordsEqual(words: Int32Array, at: number, other: Int32Array): boolean {
-  for (let i = 0; i < other.length; i++) if (words[at + i] !== other[i]) return false
-  return true
 }
 
 function decodeCredential(store: Store, record: CredentialRecord): Credential | null {

@@ -3,7 +3,7 @@
 
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord, type EditableCredential } from '../records/credential.ts'
-import { copyWords } from '../records/record.ts'
+import { areWordsEqual, copyWords } from '../records/record.ts'
 import { MAX_CREDENTIALS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import {
@@ -14,7 +14,7 @@ import {
   passkeyHashChainHeadOffset,
   removeFromChain,
 } from './credential-index.ts'
-import { hasStoredHash, SLOT_GROUP_SHIFT, SLOTS_PER_GROUP, wordsEqual } from './credentials.ts'
+import { hasStoredHash, SLOT_GROUP_SHIFT, SLOTS_PER_GROUP } from './credentials.ts'
 
 /** The generation bits of a credential number, shifted down. A slot that reaches this value is retired. */
 const LAST_GENERATION = 0x7ff
@@ -119,8 +119,8 @@ function hasSameIndexKeys(a: CredentialRecord, b: CredentialRecord): boolean {
   return (
     a.kind === b.kind &&
     a.isImported === b.isImported &&
-    wordsEqual(a.hash, 0, b.hash) &&
-    wordsEqual(a.name, 0, b.name)
+    areWordsEqual(a.hash, 0, b.hash, 0, a.hash.length) &&
+    areWordsEqual(a.name, 0, b.name, 0, a.name.length)
   )
 }
 

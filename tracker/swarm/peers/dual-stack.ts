@@ -76,6 +76,7 @@ function findPeerViaTagIndex(
   tag: number,
 ): number {
   const { identityTags, extensionRecords } = store
+  // The caller has checked `hasTagIndex`, and a torrent with a tag index has an extension.
   const index = store.extensionOffsetOf(k) + TAG_INDEX
   let first = rootOfSet(extensionRecords, index)
   let count = sizeOfSet(extensionRecords, index)

@@ -407,6 +407,7 @@ export class TableWriter {
     const k = (link - 1) * TORRENT.wordCount
     invariant(!s.torrentAt(k).isInUse, 'a new torrent gets a free record', k)
     this.beginSwarmWrite(k)
+    // A free record is all zeros except for its seqlock and `nextFree`, so no other field needs a reset.
     const torrent = s.editTorrent(k)
     control.firstFreeTorrent = torrent.nextFree
     torrent.nextFree = 0

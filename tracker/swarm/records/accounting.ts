@@ -4,8 +4,9 @@
 import { credentialName } from './credential.ts'
 import { apart, bits, flag, float64, int32, oneOf, overlay, uint32, words } from './fields.ts'
 import { defineRecord, type EditableViewOf, type ViewOf } from './record.ts'
+import { INFO_HASH_WORDS, PEER_ID_WORDS } from './torrent.ts'
 
-const infoHash = words(5)
+const infoHash = words(INFO_HASH_WORDS)
 
 /** `resync` has no client. It says that clients have come or gone without lines. */
 export const PRESENCE_EVENTS = ['started', 'updated', 'completed', 'stopped', 'expired', 'resync'] as const
@@ -29,7 +30,7 @@ export const PRESENCE_LINE = defineRecord({
   passkey: int32,
   /** The v1 info_hash for a registered hybrid torrent. */
   infoHash,
-  peerId: words(5),
+  peerId: words(PEER_ID_WORDS),
   /** The passkey's name, which a line needs even after a revocation. */
   name: credentialName,
 })

@@ -3,6 +3,7 @@
 
 import { bits, flag, float64, int32, oneOf, overlay, uint32, words } from './fields.ts'
 import { defineRecord, type EditableViewOf, type ViewOf } from './record.ts'
+import { INFO_HASH_WORDS } from './torrent.ts'
 
 /** Maximum length of a credential's name, in UTF-8 bytes. */
 export const MAX_CREDENTIAL_NAME_BYTES = 32
@@ -52,7 +53,7 @@ export const CREDENTIAL = defineRecord({
   /** The hash of a token or of an imported passkey. It is zero after a backup without credentials. */
   hash: words(8),
   /** Of an issued passkey: its only torrent, or zeros. */
-  infoHash: overlay('hash', words(5)),
+  infoHash: overlay('hash', words(INFO_HASH_WORDS)),
   /** Of an issued passkey or a client key: a random word that its secret depends on. */
   salt: overlay('hash', int32, 7),
   name: credentialName,

@@ -182,6 +182,7 @@ export class RestoreChunkWriter {
   *flushChunk(): Generator<Int32Array<ArrayBuffer>> {
     if (this.writeOffset === 0) return
     yield this.chunk.slice(0, this.writeOffset)
+    // Writing a small field keeps the rest of its word, so unused bits would carry over to the next chunk.
     this.chunk.fill(0, 0, this.writeOffset)
     this.writeOffset = 0
   }

@@ -4,7 +4,8 @@
 // tracker/swarm/machine/apply.ts applies it afterwards.
 //
 // Front ends write all fields of a CHANGE. The log leaves out the unused words of an IPv4 address. It ends
-// the record before the peer details or before the passkey, unless their flags are set.
+// the record before the peer details or before the passkey, unless their flags are set. A passkey implies the
+// details: a record with HAS_PASSKEY_FLAG is logged with them, even without HAS_PEER_DETAILS_FLAG.
 //
 // STARTED_EVENT_FLAG is logged only together with HAS_PASSKEY_FLAG. A record with WEBSOCKET_PEER_FLAG also
 // has IPV6_FLAG. Its address and port are then the last 18 bytes of the peer_id, and its tag is the first

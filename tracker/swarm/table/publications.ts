@@ -139,6 +139,7 @@ export class PublicationCopy {
     if (link === 0) return false
     // In a record that was just freed, the link is that of the free list, and may point beyond the blocks.
     for (let at = 0; link !== 0 && at < this.data.length; at += BLOCK_DATA_WORDS) {
+      // The default is the bounds check: beyond the array, `next` is undefined, and the loop ends.
       const { memory, offset, next = 0 } = store.publicationBlocks.peek(link - 1)
       copyWords(memory.words, offset + PUBLICATION_BLOCK.offsets.data, this.data, at, BLOCK_DATA_WORDS)
       link = next
