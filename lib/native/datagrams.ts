@@ -2,25 +2,10 @@
 
 import { declareFunction } from './koffi.ts'
 import { addressOf, allocateWords, writePointer } from './memory.ts'
+import { CONTROL_HEADER_WORDS, HEADER, HEADER_WORDS, VECTOR_LENGTH, VECTOR_WORDS } from './mmsghdr.ts'
 import { SOCKADDR_BYTES, SOCKADDR_WORDS } from './sockaddr.ts'
 import { SOCKET_OPTIONS } from './sockets.ts'
 
-/** Size of struct mmsghdr and the offsets of its fields, in 32-bit words. */
-const HEADER_WORDS = 16
-const HEADER = {
-  name: 0,
-  nameLength: 2,
-  vector: 4,
-  vectorCount: 6,
-  control: 8,
-  controlLength: 10,
-  length: 14,
-}
-/** Size of struct iovec and the offset of its length, in 32-bit words. */
-const VECTOR_WORDS = 4
-const VECTOR_LENGTH = 2
-/** Size of struct cmsghdr in 32-bit words. The data of the control message follows it. */
-export const CONTROL_HEADER_WORDS = 4
 /** The size of the data of each type of control message, in bytes. */
 const CONTROL_DATA_BYTES = { IP_PKTINFO: 12, IPV6_PKTINFO: 20, UDP_SEGMENT: 2 }
 const MSG_TRUNC = 0x20

@@ -9,6 +9,8 @@ export const AF_INET6 = 10
 export const SOCKADDR_WORDS = 8
 /** Size of struct sockaddr_in6. Linux also accepts it as the size of an IPv4 address. */
 export const SOCKADDR_BYTES = 28
+/** The word offsets of the fields after the family and the port. */
+export const SOCKADDR = { ipv4Address: 1, ipv6Address: 2, scope: 6 } as const
 
 /** Writes an `ip` of 4 or 16 bytes and a port at `words[at]`. `scope` is the interface index for IPv6. */
 export function writeSockaddr(words: Int32Array, at: number, ip: Uint8Array, port: number, scope = 0): void {
@@ -16,7 +18,7 @@ export function writeSockaddr(words: Int32Array, at: number, ip: Uint8Array, por
   words[at] = ip.length === 4 ? AF_INET : AF_INET6
   writePort(words, at, port)
   ipOf(words, at).set(ip)
-  if (ip.length === 16) words[at + 6] = scope
+  if (ip.length === 16) words[at + SOCKADDR.scope] = scope
 }
 
 export function writePort(words: Int32Array, at: number, port: number): void {
@@ -30,10 +32,11 @@ export function portOf(words: Int32Array, at: number): number {
 /** Returns a view of the 4 or 16 bytes of the IP address. */
 export function ipOf(words: Int32Array, at: number): Uint8Array {
   const isIPv4 = (words[at]! & 0xffff) === AF_INET
-  return new Uint8Array(words.buffer, words.byteOffset + at * 4 + (isIPv4 ? 4 : 8), isIPv4 ? 4 : 16)
+  const address = at + (isIPv4 ? SOCKADDR.ipv4Address : SOCKADDR.ipv6Address)
+  return new Uint8Array(words.buffer, words.byteOffset + address * 4, isIPv4 ? 4 : 16)
 }
 
 /** True for an IPv6 address with a zone ID. */
 export function hasScope(words: Int32Array, at: number): boolean {
-  return (words[at]! & 0xffff) === AF_INET6 && words[at + 6] !== 0
+  return (words[at]! & 0xffff) === AF_INET6 && words[at + SOCKADDR.scope] !== 0
 }

@@ -2,9 +2,10 @@
 // generator spend less CPU per request than the server under test.
 
 import { constants } from 'node:os'
-import { CONTROL_HEADER_WORDS, DatagramBatch } from '@skep/native/datagrams.ts'
+import { DatagramBatch } from '@skep/native/datagrams.ts'
 import { errno } from '@skep/native/koffi.ts'
 import { allocateWords } from '@skep/native/memory.ts'
+import { CONTROL_HEADER_WORDS } from '@skep/native/mmsghdr.ts'
 import { Poller } from '@skep/native/poll.ts'
 import * as sockets from '@skep/native/sockets.ts'
 import { parseIpAddress } from '@skep/wire/net/ip.ts'

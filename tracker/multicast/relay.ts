@@ -6,7 +6,7 @@
 // sidecars could respond during a leadership change.
 
 import type { SystemClocks } from '@skep/native/process.ts'
-import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { AF_INET, AF_INET6, SOCKADDR, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { Endpoint } from '@skep/runtime/options/values.ts'
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
@@ -20,6 +20,7 @@ import {
   NEIGHBOR_MESSAGE,
 } from '@skep/wire/tracker/discovery.ts'
 import { CONNECT, CONNECT_BYTES, encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
+import { RESPONSE } from '../frontend/udp/protocol/constants.ts'
 import { looksLikeRequest } from '../frontend/udp/protocol/request-queue.ts'
 import type { BatchSocket } from '../frontend/udp/socket/mmsg.ts'
 import type { SidecarEventCounts } from './counters.ts'
@@ -32,6 +33,9 @@ import { datagramAgeMs, openMulticastBatchSocket, SocketError, writeEndpoint } f
 const DISCOVERY_LIMIT = { burst: 4, refillMs: 1000 / 4, total: { burst: 64, refillMs: 1000 / 64 } }
 /** Destination port in the PROXY header that marks a connect request as sent for a discovery query. */
 const PORT_MARKING_DISCOVERY_QUERY = 0
+/** Byte offsets in a BEP 15 response. The action is big-endian, so its last byte holds its value. */
+const ACTION_LAST_BYTE = 4 * RESPONSE.action + 3
+const TRANSACTION_ID_FIRST_BYTE = 4 * RESPONSE.transactionId
 /** The third 32-bit word of an IPv4-mapped IPv6 address. */
 const IPV4_MAPPED_PREFIX_WORD = -65536
 /** Maximum number of datagram batches that are read from each socket per loop iteration. */
@@ -230,8 +234,8 @@ export class Relay {
       !isMapped(this.replicaConnection.lastResponseProxyHeader.addresses, 0),
       systemClocks.monotonicMs,
     )
-    if (found === null || bytes[at + 3] !== CONNECT) return
-    for (let t = 0; t < 4; t++) found[HEADER_BYTES + t] = bytes[at + 4 + t]!
+    if (found === null || bytes[at + ACTION_LAST_BYTE] !== CONNECT) return
+    for (let t = 0; t < 4; t++) found[HEADER_BYTES + t] = bytes[at + TRANSACTION_ID_FIRST_BYTE + t]!
     this.queueDatagramForClient(found, 0, found.length)
     eventCounts.discovered++
   }
@@ -250,10 +254,10 @@ export class Relay {
     // Address family and big-endian port, laid out as in a sockaddr.
     outbox.recipients[to] =
       (v4 ? AF_INET : AF_INET6) | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
-    if (v4) outbox.recipients[to + 1] = words[3]!
+    if (v4) outbox.recipients[to + SOCKADDR.ipv4Address] = words[3]!
     else {
-      for (let w = 0; w < 4; w++) outbox.recipients[to + 2 + w] = words[w]!
-      outbox.recipients[to + 6] = this.networkInterface.index
+      for (let w = 0; w < 4; w++) outbox.recipients[to + SOCKADDR.ipv6Address + w] = words[w]!
+      outbox.recipients[to + SOCKADDR.scope] = this.networkInterface.index
     }
     const at = o * outbox.strideWords * 4
     for (let b = 0; b < length; b++) outbox.bytes[at + b] = bytes[from + b]!

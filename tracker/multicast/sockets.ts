@@ -2,7 +2,7 @@
 // interface, kernel receive timestamps, and batched I/O as in tracker/frontend/udp. Requires Linux 5.7 or
 // newer, because older kernels need a capability for SO_BINDTODEVICE.
 
-import { CONTROL_HEADER_WORDS } from '@skep/native/datagrams.ts'
+import { CONTROL_HEADER_WORDS } from '@skep/native/mmsghdr.ts'
 import { readTimespecMs, type SystemClocks } from '@skep/native/process.ts'
 import { SOCKADDR_WORDS, writeSockaddr } from '@skep/native/sockaddr.ts'
 import { bindSocket, joinGroup, openUdpSocket, setOptions } from '@skep/native/sockets.ts'

@@ -17,12 +17,15 @@ import {
   findChunkError,
   RECORD_KINDS,
 } from '../swarm/backup/records.ts'
-import { toBytes, toWords } from '../swarm/records/record.ts'
+import { int32 } from '../swarm/records/fields.ts'
+import { defineRecord, toBytes, toWords, wordsAfter } from '../swarm/records/record.ts'
 import { RestoreChunkValidator } from '../swarm/snapshot/restore-chunks.ts'
 
 const SHA256_DIGEST_BYTES = 32
 const MAX_FRAME_BYTES = 1024 * 1024
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
+/** The start of a chunk. `kind` is a position in RECORD_KINDS. */
+const CHUNK_HEADER = defineRecord({ kind: int32 })
 
 /** A backup that is being read. Its checksum is verified only after the last chunk. */
 export type OpenedBackup = { readonly header: BackupHeader; readonly chunks: AsyncGenerator<BackupChunk> }
@@ -119,10 +122,11 @@ async function* decodeChunks(frames: AsyncIterable<Buffer>): AsyncGenerator<Back
     // V8 collects used buffers only after about 64 MB of them, unless its own heap fills. This array fills
     // it.
     new Array(words.length).fill(0)
-    const kind = RECORD_KINDS[words[0]!]
+    const header = CHUNK_HEADER.over(words)
+    const kind = RECORD_KINDS[header.kind]
     if (kind === undefined || frame.length % 4 !== 0)
       throw new BackupDamaged('a chunk has an unknown kind or an invalid length')
-    const chunk = { kind, words: words.subarray(1) }
+    const chunk = { kind, words: wordsAfter(header) }
     const error = findChunkError(chunk, swarms)
     if (error !== null) throw new BackupDamaged(error)
     yield chunk

@@ -25,6 +25,10 @@ const LEADERSHIP_PERIOD_WORD_INDEX = 20
 /** Index of the first word of an array with each recent leadership period's start and lease expiry. */
 const LEADERSHIP_TIMES_WORD_INDEX = 32
 const RECENT_LEADERSHIP_PERIODS_KEPT = 4
+/** The float64 offsets in an item of that array, and its size. */
+const PERIOD_START = 0
+const PERIOD_LEASE_EXPIRY = 1
+const PERIOD_FLOATS = 2
 /** Index of the number of short intervals that front ends may still grant in this second. */
 const SHORT_INTERVAL_BUDGET_WORD_INDEX = 48
 const BUDGET_CLOCK_WORD_INDEX = 49
@@ -56,7 +60,7 @@ export function monotonicMs(): number {
 
 /** Returns the float64 index at which a leadership period's start time and lease expiry are stored. */
 function leadershipTimesFloatIndex(tenure: number): number {
-  return LEADERSHIP_TIMES_WORD_INDEX / 2 + (tenure % RECENT_LEADERSHIP_PERIODS_KEPT) * 2
+  return LEADERSHIP_TIMES_WORD_INDEX / 2 + (tenure % RECENT_LEADERSHIP_PERIODS_KEPT) * PERIOD_FLOATS
 }
 
 export class SharedReplicaState {
@@ -132,18 +136,19 @@ export class SharedReplicaState {
     const { int32View, float64View } = this
     const tenure = Atomics.load(int32View, LEADERSHIP_PERIOD_WORD_INDEX)
     const at = leadershipTimesFloatIndex(tenure)
-    if (tenure !== 0 && float64View[at] === sinceMs) {
-      float64View[at + 1] = untilMs
+    if (tenure !== 0 && float64View[at + PERIOD_START] === sinceMs) {
+      float64View[at + PERIOD_LEASE_EXPIRY] = untilMs
       return
     }
     if (tenure !== 0) {
       Atomics.store(int32View, LEADERSHIP_PERIOD_WORD_INDEX, 0)
-      float64View[at + 1] = Number.NEGATIVE_INFINITY
+      float64View[at + PERIOD_LEASE_EXPIRY] = Number.NEGATIVE_INFINITY
     }
     if (sinceMs === Number.POSITIVE_INFINITY) return
     this.leadershipPeriodCount++
-    float64View[leadershipTimesFloatIndex(this.leadershipPeriodCount)] = sinceMs
-    float64View[leadershipTimesFloatIndex(this.leadershipPeriodCount) + 1] = untilMs
+    const next = leadershipTimesFloatIndex(this.leadershipPeriodCount)
+    float64View[next + PERIOD_START] = sinceMs
+    float64View[next + PERIOD_LEASE_EXPIRY] = untilMs
     Atomics.store(int32View, LEADERSHIP_PERIOD_WORD_INDEX, this.leadershipPeriodCount)
   }
 
@@ -153,7 +158,9 @@ export class SharedReplicaState {
     const tenure = Atomics.load(int32View, LEADERSHIP_PERIOD_WORD_INDEX)
     if (tenure === 0) return Number.POSITIVE_INFINITY
     const at = leadershipTimesFloatIndex(tenure)
-    return nowMs < float64View[at + 1]! ? float64View[at]! : Number.POSITIVE_INFINITY
+    return nowMs < float64View[at + PERIOD_LEASE_EXPIRY]!
+      ? float64View[at + PERIOD_START]!
+      : Number.POSITIVE_INFINITY
   }
 
   /** Sets the announce interval that this replica's load needs (main thread only). */

@@ -3,11 +3,15 @@
 
 import { NETWORK_BYTES, splitNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
+import { int32 } from '../swarm/records/fields.ts'
+import { defineRecord } from '../swarm/records/record.ts'
 
 /** Maximum number of trusted networks. */
 export const MAX_TRUSTED_PROXY_NETWORKS = 16_384
-/** The buffer starts with two words: the seqlock sequence (odd during a write) and the byte count. */
-const HEADER_BYTES = 8
+/** The start of the buffer. The seqlock is odd during a write. */
+const HEADER = defineRecord({ seqlock: int32, byteCount: int32 })
+const { seqlock: SEQLOCK, byteCount: BYTE_COUNT } = HEADER.offsets
+const HEADER_BYTES = 4 * HEADER.wordCount
 
 export class TrustedProxies {
   /** Pass it to the constructor in another thread. */
@@ -23,19 +27,19 @@ export class TrustedProxies {
 
   /** Replaces the networks with at most MAX_TRUSTED_PROXY_NETWORKS concatenated ones (network.ts). */
   replace(networks: Uint8Array): this {
-    Atomics.add(this.header, 0, 1)
+    Atomics.add(this.header, SEQLOCK, 1)
     new Uint8Array(this.buffer).set(networks, HEADER_BYTES)
-    this.header[1] = networks.length
-    Atomics.add(this.header, 0, 1)
+    this.header[BYTE_COUNT] = networks.length
+    Atomics.add(this.header, SEQLOCK, 1)
     return this
   }
 
   /** The current networks. While another thread replaces them, these are the previous ones. */
   get current(): NetworkSet {
-    const sequence = Atomics.load(this.header, 0)
+    const sequence = Atomics.load(this.header, SEQLOCK)
     if (sequence !== this.loadedSequence && (sequence & 1) === 0) {
-      const bytes = new Uint8Array(this.buffer, HEADER_BYTES, this.header[1]).slice()
-      if (Atomics.load(this.header, 0) === sequence) {
+      const bytes = new Uint8Array(this.buffer, HEADER_BYTES, this.header[BYTE_COUNT]).slice()
+      if (Atomics.load(this.header, SEQLOCK) === sequence) {
         this.networks.load(splitNetworks(bytes))
         this.loadedSequence = sequence
       }

@@ -4,9 +4,9 @@
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '../net/ip.ts'
 
 /** Size of a compact IPv4 peer: 4 bytes of address and 2 of port. */
-const PEER4_BYTES = 6
+export const PEER4_BYTES = 6
 /** Size of a compact IPv6 peer: 16 bytes of address and 2 of port. */
-const PEER6_BYTES = 18
+export const PEER6_BYTES = 18
 
 export type Peer = { readonly address: string; readonly port: number }
 

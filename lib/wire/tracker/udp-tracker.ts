@@ -37,10 +37,10 @@ export const ANNOUNCE_BYTES = 98
 export const SCRAPE_HEAD_BYTES = 16
 /** Maximum number of infohashes per scrape (BEP 15). */
 export const MAX_SCRAPE_HASHES = 74
-const ANNOUNCE_RESPONSE_BYTES = 20
-const SCRAPE_RESPONSE_BYTES = 8
+export const ANNOUNCE_RESPONSE_BYTES = 20
+export const SCRAPE_RESPONSE_BYTES = 8
 /** Size of each entry in a scrape response. */
-const SCRAPE_ENTRY_BYTES = 12
+export const SCRAPE_ENTRY_BYTES = 12
 
 /** BEP 41 option types. */
 export const OPTION_END = 0

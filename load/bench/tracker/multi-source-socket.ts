@@ -2,8 +2,9 @@
 // source address with IP_PKTINFO (ip(7)), and all responses return to this socket. It works only on Linux,
 // with a target on loopback.
 
-import { CONTROL_HEADER_WORDS, DatagramBatch } from '@skep/native/datagrams.ts'
+import { DatagramBatch } from '@skep/native/datagrams.ts'
 import { allocateWords } from '@skep/native/memory.ts'
+import { CONTROL_HEADER_WORDS } from '@skep/native/mmsghdr.ts'
 import { SOCKADDR_WORDS, writeSockaddr } from '@skep/native/sockaddr.ts'
 import { closeDescriptor, openUdpSocket, requestBufferSizes } from '@skep/native/sockets.ts'
 

@@ -41,6 +41,8 @@ import {
 import type { Inbox } from './socket/slots.ts'
 import type { UdpSocket } from './socket/socket.ts'
 
+/** An announce of at least this length contains its whole info_hash. */
+const INFO_HASH_END_BYTES = 4 * REQUEST.peerId
 /** Number of iterations for which an empty socket is skipped while another keeps the worker busy. */
 const EMPTY_SOCKET_SKIP_ITERATIONS = 8
 /**
@@ -346,7 +348,8 @@ export class WorkerLoop {
     if (!packetHandler.pipeline.routes.isSharded) return true
     const { queue } = packetHandler.forwarded!
     const w = i * inbox.strideWords
-    const hasInfoHash = inbox.words[w + REQUEST.action] === ACTION_ANNOUNCE && inbox.lengthOf(i) >= 36
+    const hasInfoHash =
+      inbox.words[w + REQUEST.action] === ACTION_ANNOUNCE && inbox.lengthOf(i) >= INFO_HASH_END_BYTES
     if (hasInfoHash) return queue.servesTorrent(inbox.words, w + REQUEST.infoHash)
     return queue.isLowestLiveShard
   }

@@ -5,10 +5,8 @@ import { crc32 } from 'node:zlib'
 import type { Entry, HardState } from '@skep/raft'
 
 const ENTRY_KEY_PREFIX_BYTE = 2
-/**
- * Size of an entry's header. Fields in bytes: index 8, term 8, type 4, length 4, previous entry's CRC 4, CRC
- * 4.
- */
+/** The byte offsets in an entry's header. */
+const ENTRY_HEADER = { index: 0, term: 8, type: 16, dataBytes: 20, previousCrc: 24, crc: 28 }
 export const ENTRY_HEADER_BYTES = 32
 
 /** Returns the key of an entry. Fields in bytes: kind 1, zeros 4, index 8. */
@@ -56,18 +54,18 @@ export function asBuffer(b: Uint8Array): Buffer {
  * Writes an entry's header and data at `at`. Returns its CRC over header and data, seeded with `previousCrc`.
  */
 export function encodeEntryRecord(to: Buffer, at: number, entry: Entry, previousCrc: number): number {
-  writeUint64(to, at, entry.index)
-  writeUint64(to, at + 8, entry.term)
-  to.writeUInt32LE(entry.type, at + 16)
-  to.writeUInt32LE(entry.data.byteLength, at + 20)
-  to.writeUInt32LE(previousCrc, at + 24)
+  writeUint64(to, at + ENTRY_HEADER.index, entry.index)
+  writeUint64(to, at + ENTRY_HEADER.term, entry.term)
+  to.writeUInt32LE(entry.type, at + ENTRY_HEADER.type)
+  to.writeUInt32LE(entry.data.byteLength, at + ENTRY_HEADER.dataBytes)
+  to.writeUInt32LE(previousCrc, at + ENTRY_HEADER.previousCrc)
   to.set(entry.data, at + ENTRY_HEADER_BYTES)
-  const header = crc32(to.subarray(at, at + 28), previousCrc)
+  const header = crc32(to.subarray(at, at + ENTRY_HEADER.crc), previousCrc)
   const crc = crc32(
     to.subarray(at + ENTRY_HEADER_BYTES, at + ENTRY_HEADER_BYTES + entry.data.byteLength),
     header,
   )
-  to.writeUInt32LE(crc, at + 28)
+  to.writeUInt32LE(crc, at + ENTRY_HEADER.crc)
   return crc
 }
 
@@ -77,15 +75,22 @@ export type EntryRecord = { readonly entry: Entry; readonly previousEntryCrc: nu
 export function decodeEntryRecord(bytes: Uint8Array, index: number): EntryRecord | string {
   if (bytes.byteLength < ENTRY_HEADER_BYTES) return `entry ${index} is truncated`
   const b = asBuffer(bytes)
-  const length = b.readUInt32LE(20)
-  const previousEntryCrc = b.readUInt32LE(24)
-  const crc = b.readUInt32LE(28)
+  const length = b.readUInt32LE(ENTRY_HEADER.dataBytes)
+  const previousEntryCrc = b.readUInt32LE(ENTRY_HEADER.previousCrc)
+  const crc = b.readUInt32LE(ENTRY_HEADER.crc)
   if (b.length !== ENTRY_HEADER_BYTES + length) return `entry ${index} has the wrong length`
-  if (crc32(b.subarray(ENTRY_HEADER_BYTES), crc32(b.subarray(0, 28), previousEntryCrc)) !== crc)
+  if (crc32(b.subarray(ENTRY_HEADER_BYTES), crc32(b.subarray(0, ENTRY_HEADER.crc), previousEntryCrc)) !== crc)
     return `entry ${index} has an invalid checksum`
-  if (readUint64(b, 0) !== index) return `the record of entry ${index} contains index ${readUint64(b, 0)}`
+  const storedIndex = readUint64(b, ENTRY_HEADER.index)
+  if (storedIndex !== index) return `the record of entry ${index} contains index ${storedIndex}`
   const data = b.subarray(ENTRY_HEADER_BYTES)
-  return { entry: { index, term: readUint64(b, 8), type: b.readUInt32LE(16), data }, previousEntryCrc, crc }
+  const entry = {
+    index,
+    term: readUint64(b, ENTRY_HEADER.term),
+    type: b.readUInt32LE(ENTRY_HEADER.type),
+    data,
+  }
+  return { entry, previousEntryCrc, crc }
 }
 
 /** Summary of the log's state, rewritten atomically with every batch. */
@@ -106,53 +111,75 @@ export type LogMetadata = {
 }
 export type LogPosition = { readonly index: number; readonly term: number; readonly crc: number }
 
+/** The byte offsets in the metadata record. */
+const METADATA = {
+  magic: 0,
+  writeBatchNumber: 4,
+  lastSyncedWriteBatch: 12,
+  term: 20,
+  vote: 28,
+  commit: 36,
+  indexBeforeFirst: 44,
+  termBeforeFirst: 52,
+  lastIndex: 60,
+  lastTerm: 68,
+  replicaStartCount: 76,
+  snapshotIndex: 84,
+  crcBeforeFirst: 92,
+  lastCrc: 96,
+  identityCrc: 100,
+  crc: 108,
+}
 const METADATA_RECORD_BYTES = 112
 const META_MAGIC = 0x314d4b53 // "SKM1"
 
 export function encodeLogMetadata(m: LogMetadata): Uint8Array {
   const b = Buffer.alloc(METADATA_RECORD_BYTES)
-  b.writeUInt32LE(META_MAGIC, 0)
-  const words = [
-    m.writeBatchNumber,
-    m.lastSyncedWriteBatch,
-    m.hardState.term,
-    m.hardState.vote,
-    m.hardState.commit,
-  ]
-  words.push(
-    m.positionBeforeFirstEntry.index,
-    m.positionBeforeFirstEntry.term,
-    m.lastEntryPosition.index,
-    m.lastEntryPosition.term,
-    m.replicaStartCount,
-    m.snapshotIndex,
-  )
-  words.forEach((w, i) => {
-    writeUint64(b, 4 + i * 8, w)
-  })
-  b.writeUInt32LE(m.positionBeforeFirstEntry.crc, 92)
-  b.writeUInt32LE(m.lastEntryPosition.crc, 96)
-  b.writeUInt32LE(m.identityCrc, 100)
-  b.writeUInt32LE(crc32(b.subarray(0, METADATA_RECORD_BYTES - 4)), METADATA_RECORD_BYTES - 4)
+  b.writeUInt32LE(META_MAGIC, METADATA.magic)
+  writeUint64(b, METADATA.writeBatchNumber, m.writeBatchNumber)
+  writeUint64(b, METADATA.lastSyncedWriteBatch, m.lastSyncedWriteBatch)
+  writeUint64(b, METADATA.term, m.hardState.term)
+  writeUint64(b, METADATA.vote, m.hardState.vote)
+  writeUint64(b, METADATA.commit, m.hardState.commit)
+  writeUint64(b, METADATA.indexBeforeFirst, m.positionBeforeFirstEntry.index)
+  writeUint64(b, METADATA.termBeforeFirst, m.positionBeforeFirstEntry.term)
+  writeUint64(b, METADATA.lastIndex, m.lastEntryPosition.index)
+  writeUint64(b, METADATA.lastTerm, m.lastEntryPosition.term)
+  writeUint64(b, METADATA.replicaStartCount, m.replicaStartCount)
+  writeUint64(b, METADATA.snapshotIndex, m.snapshotIndex)
+  b.writeUInt32LE(m.positionBeforeFirstEntry.crc, METADATA.crcBeforeFirst)
+  b.writeUInt32LE(m.lastEntryPosition.crc, METADATA.lastCrc)
+  b.writeUInt32LE(m.identityCrc, METADATA.identityCrc)
+  b.writeUInt32LE(crc32(b.subarray(0, METADATA.crc)), METADATA.crc)
   return b
 }
 
 /** Decodes a meta record. Returns null if it is malformed or corrupt. */
 export function decodeLogMetadata(bytes: Uint8Array): LogMetadata | null {
   const b = asBuffer(bytes)
-  if (b.length !== METADATA_RECORD_BYTES || b.readUInt32LE(0) !== META_MAGIC) return null
-  if (crc32(b.subarray(0, METADATA_RECORD_BYTES - 4)) !== b.readUInt32LE(METADATA_RECORD_BYTES - 4))
-    return null
-  const word = (i: number): number => readUint64(b, 4 + i * 8)
+  if (b.length !== METADATA_RECORD_BYTES || b.readUInt32LE(METADATA.magic) !== META_MAGIC) return null
+  if (crc32(b.subarray(0, METADATA.crc)) !== b.readUInt32LE(METADATA.crc)) return null
   return {
-    writeBatchNumber: word(0),
-    lastSyncedWriteBatch: word(1),
-    hardState: { term: word(2), vote: word(3), commit: word(4) },
-    positionBeforeFirstEntry: { index: word(5), term: word(6), crc: b.readUInt32LE(92) },
-    lastEntryPosition: { index: word(7), term: word(8), crc: b.readUInt32LE(96) },
-    replicaStartCount: word(9),
-    snapshotIndex: word(10),
-    identityCrc: b.readUInt32LE(100),
+    writeBatchNumber: readUint64(b, METADATA.writeBatchNumber),
+    lastSyncedWriteBatch: readUint64(b, METADATA.lastSyncedWriteBatch),
+    hardState: {
+      term: readUint64(b, METADATA.term),
+      vote: readUint64(b, METADATA.vote),
+      commit: readUint64(b, METADATA.commit),
+    },
+    positionBeforeFirstEntry: {
+      index: readUint64(b, METADATA.indexBeforeFirst),
+      term: readUint64(b, METADATA.termBeforeFirst),
+      crc: b.readUInt32LE(METADATA.crcBeforeFirst),
+    },
+    lastEntryPosition: {
+      index: readUint64(b, METADATA.lastIndex),
+      term: readUint64(b, METADATA.lastTerm),
+      crc: b.readUInt32LE(METADATA.lastCrc),
+    },
+    replicaStartCount: readUint64(b, METADATA.replicaStartCount),
+    snapshotIndex: readUint64(b, METADATA.snapshotIndex),
+    identityCrc: b.readUInt32LE(METADATA.identityCrc),
   }
 }
 
@@ -174,20 +201,32 @@ export type SyncCheckpoint = {
   readonly commitIndex: number
 }
 
+/** The byte offsets in a checkpoint. */
+const CHECKPOINT = {
+  magic: 0,
+  writeBatchNumber: 8,
+  lastIndex: 16,
+  term: 24,
+  vote: 32,
+  commitIndex: 40,
+  lastEntryCrc: 48,
+  sequenceNumber: 52,
+  crc: 60,
+}
 const CHECKPOINT_MAGIC = 0x4b4d // "MK"
 const CHECKPOINT_BYTES = 64
 
 export function encodeSyncCheckpoint(m: SyncCheckpoint): Uint8Array {
   const b = Buffer.alloc(CHECKPOINT_BYTES)
-  b.writeUInt16LE(CHECKPOINT_MAGIC, 0)
-  writeUint64(b, 8, m.writeBatchNumber)
-  writeUint64(b, 16, m.lastIndex)
-  writeUint64(b, 24, m.term)
-  writeUint64(b, 32, m.vote)
-  writeUint64(b, 40, m.commitIndex)
-  b.writeUInt32LE(m.lastEntryCrc, 48)
-  writeUint64(b, 52, m.checkpointSequenceNumber)
-  b.writeUInt32LE(crc32(b.subarray(0, CHECKPOINT_BYTES - 4)), CHECKPOINT_BYTES - 4)
+  b.writeUInt16LE(CHECKPOINT_MAGIC, CHECKPOINT.magic)
+  writeUint64(b, CHECKPOINT.writeBatchNumber, m.writeBatchNumber)
+  writeUint64(b, CHECKPOINT.lastIndex, m.lastIndex)
+  writeUint64(b, CHECKPOINT.term, m.term)
+  writeUint64(b, CHECKPOINT.vote, m.vote)
+  writeUint64(b, CHECKPOINT.commitIndex, m.commitIndex)
+  b.writeUInt32LE(m.lastEntryCrc, CHECKPOINT.lastEntryCrc)
+  writeUint64(b, CHECKPOINT.sequenceNumber, m.checkpointSequenceNumber)
+  b.writeUInt32LE(crc32(b.subarray(0, CHECKPOINT.crc)), CHECKPOINT.crc)
   return b
 }
 
@@ -196,16 +235,16 @@ export function decodeSyncCheckpoint(bytes: Uint8Array): SyncCheckpoint | null {
   let best: SyncCheckpoint | null = null
   for (let at = 0; at + CHECKPOINT_BYTES <= bytes.byteLength; at += CHECKPOINT_BYTES) {
     const b = asBuffer(bytes).subarray(at, at + CHECKPOINT_BYTES)
-    if (b.readUInt16LE(0) !== CHECKPOINT_MAGIC) continue
-    if (crc32(b.subarray(0, CHECKPOINT_BYTES - 4)) !== b.readUInt32LE(CHECKPOINT_BYTES - 4)) continue
+    if (b.readUInt16LE(CHECKPOINT.magic) !== CHECKPOINT_MAGIC) continue
+    if (crc32(b.subarray(0, CHECKPOINT.crc)) !== b.readUInt32LE(CHECKPOINT.crc)) continue
     const checkpoint: SyncCheckpoint = {
-      checkpointSequenceNumber: readUint64(b, 52),
-      writeBatchNumber: readUint64(b, 8),
-      lastIndex: readUint64(b, 16),
-      term: readUint64(b, 24),
-      vote: readUint64(b, 32),
-      commitIndex: readUint64(b, 40),
-      lastEntryCrc: b.readUInt32LE(48),
+      checkpointSequenceNumber: readUint64(b, CHECKPOINT.sequenceNumber),
+      writeBatchNumber: readUint64(b, CHECKPOINT.writeBatchNumber),
+      lastIndex: readUint64(b, CHECKPOINT.lastIndex),
+      term: readUint64(b, CHECKPOINT.term),
+      vote: readUint64(b, CHECKPOINT.vote),
+      commitIndex: readUint64(b, CHECKPOINT.commitIndex),
+      lastEntryCrc: b.readUInt32LE(CHECKPOINT.lastEntryCrc),
     }
     if (best === null || checkpoint.checkpointSequenceNumber > best.checkpointSequenceNumber)
       best = checkpoint

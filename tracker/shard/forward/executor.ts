@@ -195,7 +195,7 @@ export class Executor {
   private finishResponse(status: number, detail = 0, peerCounts = 0, bodyWords = 0): void {
     const { output, outputOffset } = this
     const { announcer } = this.pipeline
-    output[outputOffset] = RESPONSE_HEADER_WORDS + bodyWords
+    output[outputOffset + records.RESPONSE_LENGTH] = RESPONSE_HEADER_WORDS + bodyWords
     output[outputOffset + records.RESPONSE_STATUS] = status
     output[outputOffset + records.RESPONSE_SEEDERS] = announcer.seeders
     output[outputOffset + records.RESPONSE_LEECHERS] = announcer.leechers

@@ -24,7 +24,7 @@ import * as records from './records.ts'
 
 const { REQUEST_ATTEMPT, REQUEST_DEADLINE, REQUEST_ID, REQUEST_WORDS } = records
 const { RESPONSE_ATTEMPT, RESPONSE_DETAIL, RESPONSE_HEADER_WORDS, RESPONSE_ID, RESPONSE_STATUS } = records
-const { STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT } = records
+const { RESPONSE_LENGTH, STATUS_MOVED, STATUS_MOVED_AFTER_COMMIT } = records
 
 // The forwarder's words of an entry, after those of the front end.
 /** The number of the link on which the request is in flight, or 0. */
@@ -232,8 +232,8 @@ export class Forwarder {
    */
   receiveResponses(words: Int32Array, from: number, end: number, nowMs: number): boolean {
     let hasRedirects = false
-    for (let at = from; at + RESPONSE_HEADER_WORDS <= end; at += words[at]!) {
-      const length = words[at]!
+    for (let at = from; at + RESPONSE_HEADER_WORDS <= end; at += words[at + RESPONSE_LENGTH]!) {
+      const length = words[at + RESPONSE_LENGTH]!
       if (length < RESPONSE_HEADER_WORDS || length > records.MAX_RESPONSE_WORDS || at + length > end) break
       const counts = words[at + records.RESPONSE_PEER_COUNTS]!
       if (RESPONSE_HEADER_WORDS + records.peerWordCount(counts & 0xffff, counts >>> 16) > length) break
@@ -301,7 +301,7 @@ export class Forwarder {
 
   private fail(id: number, status: number): void {
     const { failure } = this
-    failure[0] = RESPONSE_HEADER_WORDS
+    failure[RESPONSE_LENGTH] = RESPONSE_HEADER_WORDS
     failure[RESPONSE_ID] = id
     failure[RESPONSE_STATUS] = status
     this.respond(id, failure, 0)
@@ -310,7 +310,7 @@ export class Forwarder {
   private respond(id: number, words: Int32Array, at: number): void {
     const queue = this.queueOf(id)
     const { responseRing, entries } = queue
-    const length = words[at]!
+    const length = words[at + RESPONSE_LENGTH]!
     // The ring always keeps room for one header per entry, because only a response frees an entry.
     const neededWords = length + QUEUE_ENTRIES * RESPONSE_HEADER_WORDS
     if (length > RESPONSE_HEADER_WORDS && responseRing.freeWordCount(neededWords) < neededWords)

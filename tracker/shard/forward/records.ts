@@ -41,6 +41,7 @@ export const LEAVE_WITHOUT_PASSKEY_FLAG = 16
 export const NUMWANT_SHIFT = 16
 export const MAX_NUMWANT = 1000
 
+export const RESPONSE_LENGTH = 0
 export const RESPONSE_ID = 1
 export const RESPONSE_ATTEMPT = 2
 export const RESPONSE_STATUS = 3
@@ -106,6 +107,6 @@ export function peerIdsOf(response: Int32Array): string[] | null {
   const counts = response[RESPONSE_PEER_COUNTS]!
   const from = RESPONSE_HEADER_WORDS + peerWordCount(counts & 0xffff, counts >>> 16)
   return Buffer.from(response.buffer)
-    .toString('latin1', from * 4, response[0]! * 4)
+    .toString('latin1', from * 4, response[RESPONSE_LENGTH]! * 4)
     .match(/.{20}/gs)
 }

@@ -107,7 +107,8 @@ export function* exportAccounting(
 /** Stores a chunk. Returns false if something did not fit, or the table is now too full. */
 export function importChunk(table: TableWriter, kind: ChunkKind, words: Int32Array): boolean {
   if (kind === 'lost sessions') {
-    table.accounting.ledger.recordLostSessions(words[0])
+    const [lostSessionSeconds] = words
+    table.accounting.ledger.recordLostSessions(lostSessionSeconds)
     return true
   }
   if (kind === 'accounts') return table.accounting.accounts.importAccounts(EXPORTED_ACCOUNT.decodeAll(words))

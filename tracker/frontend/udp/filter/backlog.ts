@@ -6,6 +6,8 @@
 // (tracker/frontend/udp/socket/slots.ts), and its payload.
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { int32 } from '../../../swarm/records/fields.ts'
+import { defineRecord } from '../../../swarm/records/record.ts'
 import { type Inbox, lengthIndexOf } from '../socket/slots.ts'
 
 /**
@@ -20,15 +22,17 @@ const BACKLOG_CAPACITY_WORDS = 1 << 20
 const QUOTA_WORDS_CUT_PER_RATE_DOUBLING = BACKLOG_CAPACITY_WORDS / 40
 /** Log2 of the number of senders whose newest deferred datagram is remembered. */
 const LOG2_SENDER_SLOTS = 14
+/** A sender's key, and the backlog's `pushCount` after the sender's newest datagram was queued. */
+const SENDER_SLOT = defineRecord({ senderKey: int32, pushCount: int32 })
+const { senderKey: SENDER_KEY, pushCount: PUSH_COUNT } = SENDER_SLOT.offsets
 
 /** Returns the word offset of a sender's slot in `newestBySender`. */
 function senderSlotOf(senderKey: number): number {
-  return (Math.imul(senderKey, 0x9e3779b1) >>> (32 - LOG2_SENDER_SLOTS)) * 2
+  return (Math.imul(senderKey, 0x9e3779b1) >>> (32 - LOG2_SENDER_SLOTS)) * SENDER_SLOT.wordCount
 }
 
 export class HeavySenderBacklog {
-  /** Two words per slot: a sender's key, and `pushCount` after its newest datagram was queued. */
-  private readonly newestBySender = new Int32Array(2 << LOG2_SENDER_SLOTS)
+  private readonly newestBySender = new Int32Array(SENDER_SLOT.wordCount << LOG2_SENDER_SLOTS)
   /** Number of datagrams ever queued (mod 2^32). */
   private pushCount = 0
   /** Storage of the ring of deferred datagrams. It is allocated on first use. */
@@ -64,16 +68,16 @@ export class HeavySenderBacklog {
   /** Records the sender of the datagram that was just queued. It replaces another sender in the same slot. */
   noteSenderOfNewest(senderKey: number): void {
     const at = senderSlotOf(senderKey)
-    this.newestBySender[at] = senderKey
-    this.newestBySender[at + 1] = this.pushCount
+    this.newestBySender[at + SENDER_KEY] = senderKey
+    this.newestBySender[at + PUSH_COUNT] = this.pushCount
   }
 
   /** True if a datagram of this sender is known to be queued. */
   hasDatagramFrom(senderKey: number): boolean {
     const at = senderSlotOf(senderKey)
     return (
-      this.newestBySender[at] === senderKey &&
-      (this.pushCount - this.newestBySender[at + 1]!) >>> 0 < this.datagramCount
+      this.newestBySender[at + SENDER_KEY] === senderKey &&
+      (this.pushCount - this.newestBySender[at + PUSH_COUNT]!) >>> 0 < this.datagramCount
     )
   }
 

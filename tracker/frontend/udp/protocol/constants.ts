@@ -4,6 +4,7 @@
 import { ANNOUNCE_BYTES, CONNECT_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 import { bits, int32, overlay, words } from '../../../swarm/records/fields.ts'
 import { defineRecord } from '../../../swarm/records/record.ts'
+import { INFO_HASH_WORDS, PEER_ID_WORDS } from '../../../swarm/records/torrent.ts'
 import type { Inbox } from '../socket/slots.ts'
 
 /** The word offsets in an announce. Every request starts with its first three fields. */
@@ -13,8 +14,8 @@ export const REQUEST = defineRecord({
   action: int32,
   transactionId: int32,
   /** In a scrape, the first of its info_hashes. */
-  infoHash: words(5),
-  peerId: words(5),
+  infoHash: words(INFO_HASH_WORDS),
+  peerId: words(PEER_ID_WORDS),
   downloaded: words(2),
   left: words(2),
   uploaded: words(2),
@@ -35,6 +36,10 @@ export const RESPONSE = defineRecord({
   peers: int32,
   /** Of a response to a connect request. */
   connectionId: overlay('interval', words(2)),
+  /** Of a response to a scrape: the first of its entries. */
+  scrapeEntries: overlay('interval', int32),
+  /** Of an error response: the start of its text. */
+  message: overlay('interval', int32),
 }).offsets
 
 export const ACTION_CONNECT = 0

@@ -1,20 +1,29 @@
 // UDP requests that wait for another shard. It remembers where their responses go, and joins the parts of a
 // scrape. The response leaves through the socket that received the request. Announces allocate nothing.
 
+import { SCRAPE_RESPONSE_BYTES } from '@skep/wire/tracker/udp-tracker.ts'
 import { SERVED } from '../../../announce/outcomes.ts'
 import { type ForwardQueue, QUEUE_ENTRIES, type ScrapeClient } from '../../../shard/forward/queue.ts'
 import * as records from '../../../shard/forward/records.ts'
+import { int32 } from '../../../swarm/records/fields.ts'
+import { defineRecord } from '../../../swarm/records/record.ts'
+import { INFO_HASH_WORDS } from '../../../swarm/records/torrent.ts'
 import { type Inbox, type Outbox, saveReplyAddress } from '../socket/slots.ts'
 import { ACTION_SCRAPE, REQUEST, RESPONSE, swapBytes32 } from './constants.ts'
 import type { PendingCommits } from './pending.ts'
 
-/** Words per entry before the reply address: the socket index and the transaction ID. */
-const RECIPIENT_HEADER_WORDS = 2
+/** The start of a recipient. Its reply address follows. */
+const RECIPIENT_HEADER = defineRecord({ socket: int32, transactionId: int32 })
+const { socket: SOCKET, transactionId: TRANSACTION_ID } = RECIPIENT_HEADER.offsets
+const RECIPIENT_HEADER_WORDS = RECIPIENT_HEADER.wordCount
+
+/** One torrent in a scrape response, in network byte order. */
+const SCRAPE_ENTRY = defineRecord({ seeders: int32, completed: int32, leechers: int32 })
 
 type PendingScrape = {
   /** A copy of the recipient, because the entries of the first parts may be reused meanwhile. */
   readonly recipient: Int32Array
-  /** Seeders, completed downloads and leechers of each torrent, in network byte order. */
+  /** One SCRAPE_ENTRY for each torrent. */
   readonly counts: Int32Array
   missingParts: number
   hasFailedPart: boolean
@@ -40,8 +49,8 @@ export class ForwardedRequests {
   /** Remembers that the response for `entry` goes to the sender of datagram `i`. */
   setRecipient(entry: number, inbox: Inbox, i: number, socket: number): void {
     const at = entry * this.recipientWords
-    this.recipientsByEntry[at] = socket
-    this.recipientsByEntry[at + 1] = inbox.words[i * inbox.strideWords + REQUEST.transactionId]!
+    this.recipientsByEntry[at + SOCKET] = socket
+    this.recipientsByEntry[at + TRANSACTION_ID] = inbox.words[i * inbox.strideWords + REQUEST.transactionId]!
     saveReplyAddress(inbox, i, this.recipientsByEntry, at + RECIPIENT_HEADER_WORDS)
   }
 
@@ -49,8 +58,8 @@ export class ForwardedRequests {
   setRecipientOfCommit(entry: number, commits: PendingCommits, slot: number): void {
     const at = entry * this.recipientWords
     const { replyAddresses, wordsPerReplyAddress } = commits
-    this.recipientsByEntry[at] = commits.socketIndexes[slot]!
-    this.recipientsByEntry[at + 1] = commits.transactionIds[slot]!
+    this.recipientsByEntry[at + SOCKET] = commits.socketIndexes[slot]!
+    this.recipientsByEntry[at + TRANSACTION_ID] = commits.transactionIds[slot]!
     for (let j = 0; j < wordsPerReplyAddress; j++)
       this.recipientsByEntry[at + RECIPIENT_HEADER_WORDS + j] =
         replyAddresses[slot * wordsPerReplyAddress + j]!
@@ -70,17 +79,18 @@ export class ForwardedRequests {
   ): boolean {
     const recipient = new Int32Array(this.recipientWords)
     const w = i * inbox.strideWords
-    recipient[0] = socket
-    recipient[1] = inbox.words[w + REQUEST.transactionId]!
+    recipient[SOCKET] = socket
+    recipient[TRANSACTION_ID] = inbox.words[w + REQUEST.transactionId]!
     saveReplyAddress(inbox, i, recipient, RECIPIENT_HEADER_WORDS)
     const scrape = {
       recipient,
-      counts: new Int32Array(count * 3),
+      counts: new Int32Array(count * SCRAPE_ENTRY.wordCount),
       missingParts: 0,
       hasFailedPart: false,
     }
     for (let index = 0; index < count && !scrape.hasFailedPart; index++) {
-      const entry = this.queue.tryQueueScrape(inbox.words, w + 4 + 5 * index, client, nowMs)
+      const infoHashAt = w + REQUEST.infoHash + INFO_HASH_WORDS * index
+      const entry = this.queue.tryQueueScrape(inbox.words, infoHashAt, client, nowMs)
       if (entry < 0) scrape.hasFailedPart = true
       else this.scrapePartsByEntry.set(entry, { scrape, index: scrape.missingParts++ })
     }
@@ -100,13 +110,13 @@ export class ForwardedRequests {
       this.completedScrape = part?.scrape ?? null
       this.recipients = part?.scrape.recipient ?? this.recipientsByEntry
       this.recipientOffset = part === undefined ? entry * this.recipientWords : 0
-      return this.recipients[this.recipientOffset]!
+      return this.recipients[this.recipientOffset + SOCKET]!
     }
     return -1
   }
 
   get transactionId(): number {
-    return this.recipients[this.recipientOffset + 1]!
+    return this.recipients[this.recipientOffset + TRANSACTION_ID]!
   }
 
   /**
@@ -118,8 +128,8 @@ export class ForwardedRequests {
     const o = outbox.queuedCount * outbox.strideWords
     outbox.words[o] = ACTION_SCRAPE
     outbox.words[o + RESPONSE.transactionId] = this.transactionId
-    outbox.words.set(counts, o + 2)
-    return hasFailedPart ? 0 : 8 + counts.byteLength
+    outbox.words.set(counts, o + RESPONSE.scrapeEntries)
+    return hasFailedPart ? 0 : SCRAPE_RESPONSE_BYTES + counts.byteLength
   }
 
   /** Addresses the response of `length` bytes in the outbox's next slot to the current recipient. */
@@ -131,7 +141,8 @@ export class ForwardedRequests {
 function addScrapePart(scrape: PendingScrape, index: number, response: Int32Array): void {
   scrape.missingParts--
   if (response[records.RESPONSE_STATUS] !== SERVED) scrape.hasFailedPart = true
-  scrape.counts[index * 3] = swapBytes32(response[records.RESPONSE_SEEDERS]!)
-  scrape.counts[index * 3 + 1] = swapBytes32(response[records.RESPONSE_COMPLETED]!)
-  scrape.counts[index * 3 + 2] = swapBytes32(response[records.RESPONSE_LEECHERS]!)
+  const entry = SCRAPE_ENTRY.over(scrape.counts, index * SCRAPE_ENTRY.wordCount)
+  entry.seeders = swapBytes32(response[records.RESPONSE_SEEDERS]!)
+  entry.completed = swapBytes32(response[records.RESPONSE_COMPLETED]!)
+  entry.leechers = swapBytes32(response[records.RESPONSE_LEECHERS]!)
 }

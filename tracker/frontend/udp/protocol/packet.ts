@@ -7,7 +7,8 @@
 // address, and aria2 and rTorrent from resending.
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
-import { ANNOUNCE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } from '@skep/wire/tracker/udp-tracker.ts'
+import * as compact from '@skep/wire/bittorrent/compact.ts'
+import * as udpTracker from '@skep/wire/tracker/udp-tracker.ts'
 import { AUTH_FAILURE_MESSAGES } from '../../../announce/auth/rejections.ts'
 import { ANNOUNCE_REQUEST, MULTICAST, SCRAPE_REQUEST, UDP } from '../../../announce/counts.ts'
 import type { Outcome } from '../../../announce/outcomes.ts'
@@ -40,6 +41,9 @@ import { UrlDataReader } from './passkeys.ts'
 import type { PendingCommits } from './pending.ts'
 import { UdpPrefetcher } from './prefetch.ts'
 
+const { PEER4_BYTES, PEER6_BYTES } = compact
+const { ANNOUNCE_BYTES, ANNOUNCE_RESPONSE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } = udpTracker
+const { SCRAPE_ENTRY_BYTES, SCRAPE_HEAD_BYTES, SCRAPE_RESPONSE_BYTES } = udpTracker
 const { CHANGE_ADDRESS_OFFSET, hashPeerIdentity } = change
 const CHANGE = change.CHANGE.offsets
 const { REQUEST, RESPONSE } = bep15
@@ -101,9 +105,10 @@ export class PacketHandler {
     this.changeRing = changeRing
     this.pendingCommits = pendingCommits
     this.counts = options.counts
-    this.maxIpv4Peers = Math.floor((maxResponseBytes - 20) / 6)
-    this.maxIpv6Peers = Math.floor((maxResponseBytes - 20) / 18)
-    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, Math.floor((maxResponseBytes - 8) / 12))
+    this.maxIpv4Peers = Math.floor((maxResponseBytes - ANNOUNCE_RESPONSE_BYTES) / PEER4_BYTES)
+    this.maxIpv6Peers = Math.floor((maxResponseBytes - ANNOUNCE_RESPONSE_BYTES) / PEER6_BYTES)
+    const maxScrapeEntries = Math.floor((maxResponseBytes - SCRAPE_RESPONSE_BYTES) / SCRAPE_ENTRY_BYTES)
+    this.maxScrapeHashes = Math.min(MAX_SCRAPE_HASHES, maxScrapeEntries)
     this.request = new AnnounceRequest(changeRing.words, new Uint16Array(0), 0)
     this.request.credential = this.urlData.credential
   }
@@ -330,14 +335,16 @@ export class PacketHandler {
     out[o + RESPONSE.interval] = swapBytes32(intervalSeconds)
     out[o + RESPONSE.leechers] = swapBytes32(announcer.leechers)
     out[o + RESPONSE.seeders] = swapBytes32(announcer.seeders)
-    return 20 + announcer.ipv4PeersWritten * 6 + announcer.ipv6PeersWritten * 18
+    const peerBytes = announcer.ipv4PeersWritten * PEER4_BYTES + announcer.ipv6PeersWritten * PEER6_BYTES
+    return ANNOUNCE_RESPONSE_BYTES + peerBytes
   }
 
   private handleScrape(inbox: Inbox, i: number, outbox: Outbox, socket: number, at: number): number {
     const { pipeline, request } = this
     const { words } = inbox
     const w = i * inbox.strideWords
-    const count = Math.min(((inbox.lengthOf(i) - 16) / 20) | 0, this.maxScrapeHashes)
+    const hashBytes = inbox.lengthOf(i) - SCRAPE_HEAD_BYTES
+    const count = Math.min((hashBytes / (4 * INFO_HASH_WORDS)) | 0, this.maxScrapeHashes)
     this.prepareRequest(at, 0, this.nowMs, outbox)
     // BEP 41 does not cover scrapes, so they cannot carry a passkey.
     this.urlData.credential.clear()
@@ -379,7 +386,7 @@ export class PacketHandler {
       out[o++] = swapBytes32(announcer.completed)
       out[o++] = swapBytes32(announcer.leechers)
     }
-    return 8 + 12 * count
+    return SCRAPE_RESPONSE_BYTES + SCRAPE_ENTRY_BYTES * count
   }
 
   /** Counts datagram `i`, which the caller drops with this outcome. */
@@ -413,8 +420,8 @@ export class PacketHandler {
     const o = outbox.queuedCount * outbox.strideWords
     outbox.words[o] = ACTION_ERROR
     outbox.words[o + RESPONSE.transactionId] = transaction
-    for (let j = 0; j < text.length; j++) outbox.bytes[o * 4 + 8 + j] = text.charCodeAt(j)
-    return 8 + text.length
+    for (let j = 0; j < text.length; j++) outbox.bytes[(o + RESPONSE.message) * 4 + j] = text.charCodeAt(j)
+    return RESPONSE.message * 4 + text.length
   }
 }
 

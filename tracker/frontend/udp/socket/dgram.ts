@@ -4,7 +4,7 @@
 // cannot count kernel drops.
 
 import { createSocket, type Socket } from 'node:dgram'
-import { AF_INET, AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { ipOf, portOf, SOCKADDR, SOCKADDR_WORDS, writeSockaddr } from '@skep/native/sockaddr.ts'
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { StallDetector } from '../../../threads/stall-detector.ts'
 import { monotonicMs } from '../../../threads/state.ts'
@@ -108,22 +108,11 @@ class DatagramSocket implements EventDrivenSocket {
     const length = Math.min(data.length, inbox.maxDatagramBytes)
     inbox.bytes.set(length < data.length ? data.subarray(0, length) : data, i * inbox.strideWords * 4)
     inbox.setLength(i, length)
-    const at = i * SOCKADDR_WORDS
-    const raw = new Uint8Array(
-      inbox.senders.buffer,
-      inbox.senders.byteOffset + at * 4,
-      SOCKADDR_WORDS * 4,
-    ).fill(0)
-    inbox.senders[at] = this.family === 4 ? AF_INET : AF_INET6
-    raw[2] = port >>> 8
-    raw[3] = port & 0xff
-    if (this.family === 4) {
-      raw.set(parseIPv4(address)!, 4)
-    } else {
-      const percent = address.indexOf('%')
-      raw.set(parseIPv6(percent < 0 ? address : address.slice(0, percent))!, 8)
-      inbox.senders[at + 6] = percent < 0 ? 0 : this.scopeIdOfIpv6Zone(address.slice(percent))
-    }
+    const percent = address.indexOf('%')
+    const host = percent < 0 ? address : address.slice(0, percent)
+    const scope = percent < 0 ? 0 : this.scopeIdOfIpv6Zone(address.slice(percent))
+    const ip = this.family === 4 ? parseIPv4(host) : parseIPv6(host)
+    writeSockaddr(inbox.senders, i * SOCKADDR_WORDS, ip!, port, scope)
     this.scheduleOnReadable()
   }
 
@@ -151,16 +140,16 @@ class DatagramSocket implements EventDrivenSocket {
     for (let o = 0; o < n; o++) {
       const from = o * outbox.strideWords * 4
       const to = outbox.recipients
-      const raw = new Uint8Array(to.buffer, to.byteOffset + o * SOCKADDR_WORDS * 4, SOCKADDR_WORDS * 4)
-      const zone = this.family === 4 ? 0 : to[o * SOCKADDR_WORDS + 6]!
+      const at = o * SOCKADDR_WORDS
+      const zone = this.family === 4 ? 0 : to[at + SOCKADDR.scope]!
       const address =
         this.family === 4
-          ? formatIPv4(raw, 4)
-          : formatIPv6(raw, 8) + (zone === 0 ? '' : this.ipv6ZoneNames[zone - 1])
+          ? formatIPv4(ipOf(to, at), 0)
+          : formatIPv6(ipOf(to, at), 0) + (zone === 0 ? '' : this.ipv6ZoneNames[zone - 1])
       // Copy the response, because the slot is reused before the socket sends it.
       const response = outbox.bytes.slice(from, from + outbox.lengthOf(o))
       this.sendsInFlight++
-      this.socket.send(response, (raw[2]! << 8) | raw[3]!, address, (error) => {
+      this.socket.send(response, portOf(to, at), address, (error) => {
         if (error !== null) this.sendErrorCount++
         if (--this.sendsInFlight === 0 && this.closing) this.socket.close()
       })

@@ -4,25 +4,50 @@
 //
 // An address slot (8 words) is a sockaddr, as described in lib/native/sockaddr.ts.
 //
-// A control slot (8 or 10 words) is one control message with the local address of the request, so that the
-// response is sent from it (IP_PKTINFO in ip(7), IPV6_PKTINFO in ipv6(7)). Words 0-3 are its header, followed
-// by:
-//   IPv4  4 interface   5 local address   6 the packet's destination
-//   IPv6  4-7 local address   8 interface
+// A control slot is one control message with the local address of the request, so that the response is sent
+// from it (IP_PKTINFO in ip(7), IPV6_PKTINFO in ipv6(7)).
 
-import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import * as mmsghdr from '@skep/native/mmsghdr.ts'
+import { SOCKADDR, SOCKADDR_BYTES, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { int32, words } from '../../../swarm/records/fields.ts'
+import { defineRecord } from '../../../swarm/records/record.ts'
 
-const IPV4_PKTINFO_WORDS = 8
-const IPV6_PKTINFO_WORDS = 10
+const { CONTROL_HEADER_WORDS, HEADER, HEADER_WORDS, VECTOR_LENGTH, VECTOR_WORDS } = mmsghdr
+/** The numbers of words that a sockaddr uses in its slot. */
+const IPV4_SOCKADDR_WORDS = SOCKADDR.ipv4Address + 1
+const IPV6_SOCKADDR_WORDS = SOCKADDR_BYTES / 4
+
+const IPV4_PKTINFO = defineRecord({
+  header: words(CONTROL_HEADER_WORDS),
+  interfaceIndex: int32,
+  localAddress: int32,
+  destination: int32,
+  padding: int32,
+})
+const IPV6_PKTINFO = defineRecord({
+  header: words(CONTROL_HEADER_WORDS),
+  localAddress: words(4),
+  interfaceIndex: int32,
+  padding: int32,
+})
+/** What is saved to address a deferred response. */
+const REPLY_ADDRESS = defineRecord({
+  sockaddr: words(IPV6_SOCKADDR_WORDS),
+  localAddress: words(4),
+  interfaceIndex: int32,
+})
+
+// Every response uses these sizes and offsets, so they have constants.
+const IPV4_PKTINFO_WORDS = IPV4_PKTINFO.wordCount
+const IPV6_PKTINFO_WORDS = IPV6_PKTINFO.wordCount
+const { localAddress: IPV4_LOCAL_ADDRESS } = IPV4_PKTINFO.offsets
+const { localAddress: IPV6_LOCAL_ADDRESS, interfaceIndex: IPV6_INTERFACE } = IPV6_PKTINFO.offsets
+const { localAddress: SAVED_LOCAL_ADDRESS, interfaceIndex: SAVED_INTERFACE } = REPLY_ADDRESS.offsets
 
 /** Size of a receive slot in bytes. The largest request, a scrape of 74 info_hashes, has 1,496. */
 export const MAX_DATAGRAM_BYTES = 1500
 
-/**
- * 32-bit words saved to address a deferred response: the client's sockaddr, the local address and the
- * interface.
- */
-export const REPLY_ADDRESS_WORDS = 12
+export const REPLY_ADDRESS_WORDS = REPLY_ADDRESS.wordCount
 
 /**
  * 32-bit words saved per datagram that came through a proxy: the proxy's address, the original destination
@@ -69,9 +94,9 @@ function uint16View(bytes: Uint8Array): Uint16Array {
  */
 export const ARRIVAL_TIME_WORD_OFFSET = 18
 
-/** Returns the index of datagram `i`'s length in `Inbox.headers`: `msg_len` is word 14 of 16. */
+/** Returns the index of datagram `i`'s length in `Inbox.headers`. */
 export function lengthIndexOf(i: number): number {
-  return i * 16 + 14
+  return i * HEADER_WORDS + HEADER.length
 }
 
 /** The received datagrams of one socket. */
@@ -115,7 +140,7 @@ export class Inbox {
     this.senders = int32View(alignedBytes(slots * SOCKADDR_WORDS * 4, align))
     this.pktinfoWords = family === 4 ? IPV4_PKTINFO_WORDS : IPV6_PKTINFO_WORDS
     this.pktinfo = int32View(alignedBytes(slots * this.pktinfoWords * 4, align))
-    this.headers = int32View(alignedBytes(slots * 64, align))
+    this.headers = int32View(alignedBytes(slots * HEADER_WORDS * 4, align))
   }
 
   /** Returns the length of datagram `i` in bytes. A negative length marks a slot that must be skipped. */
@@ -146,7 +171,7 @@ export class Outbox {
   /** One PKTINFO control message per response, which sets its source address. */
   declare readonly pktinfo: Int32Array
   declare readonly pktinfoWords: number
-  /** One struct iovec per response, for sendmmsg(2). Of its four words, word 2 is the length. */
+  /** One struct iovec per response, for sendmmsg(2). It holds the response's length. */
   declare readonly vectors: Int32Array
   declare readonly proxyRouteWords: number
   declare readonly proxyRoutes: Int32Array
@@ -172,16 +197,16 @@ export class Outbox {
     this.recipients = int32View(alignedBytes(slots * SOCKADDR_WORDS * 4, align))
     this.pktinfoWords = family === 4 ? IPV4_PKTINFO_WORDS : IPV6_PKTINFO_WORDS
     this.pktinfo = int32View(alignedBytes(slots * this.pktinfoWords * 4, align))
-    this.vectors = int32View(alignedBytes(slots * 16, align))
+    this.vectors = int32View(alignedBytes(slots * VECTOR_WORDS * 4, align))
   }
 
   /** Returns the length of response `o` in bytes. */
   lengthOf(o: number): number {
-    return this.vectors[o * 4 + 2]!
+    return this.vectors[o * VECTOR_WORDS + VECTOR_LENGTH]!
   }
 
   setLength(o: number, bytes: number): void {
-    this.vectors[o * 4 + 2] = bytes
+    this.vectors[o * VECTOR_WORDS + VECTOR_LENGTH] = bytes
   }
 
   /**
@@ -192,13 +217,14 @@ export class Outbox {
     const o = this.queuedCount++
     const to = this.recipients
     const from = inbox.senders
-    let t = o * SOCKADDR_WORDS
-    let f = i * SOCKADDR_WORDS
+    const t = o * SOCKADDR_WORDS
+    const f = i * SOCKADDR_WORDS
     this.setLength(o, length)
     to[t] = from[f]!
     to[t + 1] = from[f + 1]!
     if (this.family === 4) {
-      this.pktinfo[o * IPV4_PKTINFO_WORDS + 5] = inbox.pktinfo[i * IPV4_PKTINFO_WORDS + 5]!
+      this.pktinfo[o * IPV4_PKTINFO_WORDS + IPV4_LOCAL_ADDRESS] =
+        inbox.pktinfo[i * IPV4_PKTINFO_WORDS + IPV4_LOCAL_ADDRESS]!
       return
     }
     to[t + 2] = from[f + 2]!
@@ -206,19 +232,19 @@ export class Outbox {
     to[t + 4] = from[f + 4]!
     to[t + 5] = from[f + 5]!
     to[t + 6] = from[f + 6]!
-    t = o * IPV6_PKTINFO_WORDS + 4
-    f = i * IPV6_PKTINFO_WORDS + 4
-    this.setIpv6SourceAddress(t, inbox.pktinfo, f, inbox.pktinfo[f + 4]!)
+    const c = i * IPV6_PKTINFO_WORDS
+    this.setIpv6SourceAddress(o, inbox.pktinfo, c + IPV6_LOCAL_ADDRESS, inbox.pktinfo[c + IPV6_INTERFACE]!)
     const n = this.proxyRouteWords
     for (let j = 0; j < n; j++) this.proxyRoutes[o * n + j] = inbox.proxyRoutes[i * n + j]!
   }
 
   /**
-   * Sets the source of an IPv6 response to the address that the request was sent to. The interface is set
+   * Sets the source of IPv6 response `o` to the address that the request was sent to. The interface is set
    * only for a link-local address.
    */
-  private setIpv6SourceAddress(t: number, source: Int32Array, f: number, from: number): void {
+  private setIpv6SourceAddress(o: number, source: Int32Array, f: number, from: number): void {
     const control = this.pktinfo
+    const t = o * IPV6_PKTINFO_WORDS + IPV6_LOCAL_ADDRESS
     const first = source[f]!
     if ((first & 0xff) === 0xff) {
       // A multicast address cannot be a source, so let the kernel choose.
@@ -231,7 +257,7 @@ export class Outbox {
     }
     // Set the outgoing interface only for link-local addresses (fe80::/10). For others it would force the
     // response out through the request's interface.
-    control[t + 4] = (first & 0xc0ff) === 0x80fe ? from : 0
+    control[o * IPV6_PKTINFO_WORDS + IPV6_INTERFACE] = (first & 0xc0ff) === 0x80fe ? from : 0
   }
 
   /**
@@ -242,13 +268,13 @@ export class Outbox {
     const o = this.queuedCount++
     this.setLength(o, length)
     const t = o * SOCKADDR_WORDS
-    const n = this.family === 4 ? 2 : 7
+    const n = this.family === 4 ? IPV4_SOCKADDR_WORDS : IPV6_SOCKADDR_WORDS
     for (let j = 0; j < n; j++) this.recipients[t + j] = endpoints[at + j]!
     if (this.family === 4) {
-      this.pktinfo[o * IPV4_PKTINFO_WORDS + 5] = endpoints[at + 7]!
+      this.pktinfo[o * IPV4_PKTINFO_WORDS + IPV4_LOCAL_ADDRESS] = endpoints[at + SAVED_LOCAL_ADDRESS]!
       return
     }
-    this.setIpv6SourceAddress(o * IPV6_PKTINFO_WORDS + 4, endpoints, at + 7, endpoints[at + 11]!)
+    this.setIpv6SourceAddress(o, endpoints, at + SAVED_LOCAL_ADDRESS, endpoints[at + SAVED_INTERFACE]!)
     const m = this.proxyRouteWords
     for (let j = 0; j < m; j++) this.proxyRoutes[o * m + j] = endpoints[at + REPLY_ADDRESS_WORDS + j]!
   }
@@ -263,12 +289,14 @@ export function saveReplyAddress(inbox: Inbox, i: number, endpoints: Int32Array,
   if (inbox.family === 4) {
     endpoints[at] = inbox.senders[f]!
     endpoints[at + 1] = inbox.senders[f + 1]!
-    endpoints[at + 7] = inbox.pktinfo[i * IPV4_PKTINFO_WORDS + 5]!
+    endpoints[at + SAVED_LOCAL_ADDRESS] = inbox.pktinfo[i * IPV4_PKTINFO_WORDS + IPV4_LOCAL_ADDRESS]!
     return
   }
-  for (let j = 0; j < 7; j++) endpoints[at + j] = inbox.senders[f + j]!
-  const c = i * IPV6_PKTINFO_WORDS + 4
-  for (let j = 0; j < 5; j++) endpoints[at + 7 + j] = inbox.pktinfo[c + j]!
+  for (let j = 0; j < IPV6_SOCKADDR_WORDS; j++) endpoints[at + j] = inbox.senders[f + j]!
+  const c = i * IPV6_PKTINFO_WORDS
+  for (let j = 0; j < 4; j++)
+    endpoints[at + SAVED_LOCAL_ADDRESS + j] = inbox.pktinfo[c + IPV6_LOCAL_ADDRESS + j]!
+  endpoints[at + SAVED_INTERFACE] = inbox.pktinfo[c + IPV6_INTERFACE]!
   const n = inbox.proxyRouteWords
   for (let j = 0; j < n; j++) endpoints[at + REPLY_ADDRESS_WORDS + j] = inbox.proxyRoutes[i * n + j]!
 }
