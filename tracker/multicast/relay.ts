@@ -29,6 +29,8 @@ import type { ClusterMessageBuilder } from './presence.ts'
 import { MAX_RESPONSE_BYTES, ReplicaUpstream } from './replica-connection.ts'
 import { datagramAgeMs, openMulticastBatchSocket, SocketError, writeEndpoint } from './sockets.ts'
 
+const { ipv4Address: IPV4_ADDRESS, ipv6Address: IPV6_ADDRESS } = SOCKADDR
+
 /** The discovery queries that get a response: 4 per second from one address, and 64 from all. */
 const DISCOVERY_LIMIT = { burst: 4, refillMs: 1000 / 4, total: { burst: 64, refillMs: 1000 / 64 } }
 /** Destination port in the PROXY header that marks a connect request as sent for a discovery query. */
@@ -138,10 +140,10 @@ export class Relay {
     const words = this.clientAddressWords
     const at = i * SOCKADDR_WORDS
     const v4 = family === 4
-    words[0] = v4 ? 0 : inbox.senders[at + 2]!
-    words[1] = v4 ? 0 : inbox.senders[at + 3]!
-    words[2] = v4 ? IPV4_MAPPED_PREFIX_WORD : inbox.senders[at + 4]!
-    words[3] = v4 ? inbox.senders[at + 1]! : inbox.senders[at + 5]!
+    words[0] = v4 ? 0 : inbox.senders[at + IPV6_ADDRESS]!
+    words[1] = v4 ? 0 : inbox.senders[at + IPV6_ADDRESS + 1]!
+    words[2] = v4 ? IPV4_MAPPED_PREFIX_WORD : inbox.senders[at + IPV6_ADDRESS + 2]!
+    words[3] = v4 ? inbox.senders[at + IPV4_ADDRESS]! : inbox.senders[at + IPV6_ADDRESS + 3]!
   }
 
   private handleDatagram(groupSocket: GroupSocket, i: number, arrivedMs: number): void {
@@ -254,9 +256,9 @@ export class Relay {
     // Address family and big-endian port, laid out as in a sockaddr.
     outbox.recipients[to] =
       (v4 ? AF_INET : AF_INET6) | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
-    if (v4) outbox.recipients[to + SOCKADDR.ipv4Address] = words[3]!
+    if (v4) outbox.recipients[to + IPV4_ADDRESS] = words[3]!
     else {
-      for (let w = 0; w < 4; w++) outbox.recipients[to + SOCKADDR.ipv6Address + w] = words[w]!
+      for (let w = 0; w < 4; w++) outbox.recipients[to + IPV6_ADDRESS + w] = words[w]!
       outbox.recipients[to + SOCKADDR.scope] = this.networkInterface.index
     }
     const at = o * outbox.strideWords * 4

@@ -3,7 +3,7 @@
 // Reading a datagram costs a fifth of responding to it, so this keeps the shared kernel queue short. While no
 // network is denied and nothing queues, datagrams are only sampled.
 
-import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { SOCKADDR, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import type { RateLimiter } from '../../../announce/ratelimit/rate-limiter.ts'
 import { SenderCounters } from '../../../announce/ratelimit/senders.ts'
 import { TopTalkersSampler } from '../../../announce/ratelimit/top-talkers.ts'
@@ -18,6 +18,8 @@ import {
 } from '../socket/counters.ts'
 import type { Inbox } from '../socket/slots.ts'
 import type { HeavySenderBacklog } from './backlog.ts'
+
+const { ipv4Address: IPV4_ADDRESS, ipv6Address: IPV6_ADDRESS } = SOCKADDR
 
 /**
  * A receive call that returns at least this many datagrams shows that requests are queueing up. Requests are
@@ -205,13 +207,16 @@ export class SenderFilter {
   private loadSenderIsIpv6({ family, senders }: Inbox, i: number): boolean {
     const f = i * SOCKADDR_WORDS
     this.senderAddressWord1 = 0
-    if (family === 4) this.senderAddressWord0 = senders[f + 1]!
+    if (family === 4) this.senderAddressWord0 = senders[f + IPV4_ADDRESS]!
     // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket.
-    else if ((senders[f + 2]! | senders[f + 3]!) === 0 && senders[f + 4] === IPV4_MAPPED_MARKER_WORD)
-      this.senderAddressWord0 = senders[f + 5]!
+    else if (
+      (senders[f + IPV6_ADDRESS]! | senders[f + IPV6_ADDRESS + 1]!) === 0 &&
+      senders[f + IPV6_ADDRESS + 2] === IPV4_MAPPED_MARKER_WORD
+    )
+      this.senderAddressWord0 = senders[f + IPV6_ADDRESS + 3]!
     else {
-      this.senderAddressWord0 = senders[f + 2]!
-      this.senderAddressWord1 = senders[f + 3]!
+      this.senderAddressWord0 = senders[f + IPV6_ADDRESS]!
+      this.senderAddressWord1 = senders[f + IPV6_ADDRESS + 1]!
       return true
     }
     return false
@@ -223,8 +228,8 @@ export class SenderFilter {
       ? this.deniedNetworks.hasIpv6(
           this.senderAddressWord0,
           this.senderAddressWord1,
-          senders[f + 4]!,
-          senders[f + 5]!,
+          senders[f + IPV6_ADDRESS + 2]!,
+          senders[f + IPV6_ADDRESS + 3]!,
         )
       : this.deniedNetworks.hasIpv4(this.senderAddressWord0)
   }

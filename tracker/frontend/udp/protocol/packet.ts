@@ -6,7 +6,7 @@
 // Without a lease, announces and scrapes get no response. An error would stop libtorrent from trying the next
 // address, and aria2 and rTorrent from resending.
 
-import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { SOCKADDR, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import * as compact from '@skep/wire/bittorrent/compact.ts'
 import * as udpTracker from '@skep/wire/tracker/udp-tracker.ts'
 import { AUTH_FAILURE_MESSAGES } from '../../../announce/auth/rejections.ts'
@@ -40,6 +40,8 @@ import type { ForwardedRequests } from './forwarded.ts'
 import { UrlDataReader } from './passkeys.ts'
 import type { PendingCommits } from './pending.ts'
 import { UdpPrefetcher } from './prefetch.ts'
+
+const { ipv4Address: IPV4_ADDRESS, ipv6Address: IPV6_ADDRESS } = SOCKADDR
 
 const { PEER4_BYTES, PEER6_BYTES } = compact
 const { ANNOUNCE_BYTES, ANNOUNCE_RESPONSE_BYTES, CONNECT_BYTES, MAX_SCRAPE_HASHES } = udpTracker
@@ -157,16 +159,16 @@ export class PacketHandler {
     }
     // a0 to a3 are the words of the sender's address. An IPv4 address needs only a0.
     const f = i * SOCKADDR_WORDS
-    let a0 = inbox.senders[f + 1]!
+    let a0 = inbox.senders[f + IPV4_ADDRESS]!
     let a1 = 0
     let a2 = 0
     let a3 = 0
     let v6 = false
     if (inbox.family === 6) {
-      a0 = inbox.senders[f + 2]!
-      a1 = inbox.senders[f + 3]!
-      a2 = inbox.senders[f + 4]!
-      a3 = inbox.senders[f + 5]!
+      a0 = inbox.senders[f + IPV6_ADDRESS]!
+      a1 = inbox.senders[f + IPV6_ADDRESS + 1]!
+      a2 = inbox.senders[f + IPV6_ADDRESS + 2]!
+      a3 = inbox.senders[f + IPV6_ADDRESS + 3]!
       v6 = true
       if ((a0 | a1) === 0 && a2 === -65536) {
         // ::ffff:0:0/96 is an IPv4 client on a dual-stack socket. Treat it as the same IPv4 peer.

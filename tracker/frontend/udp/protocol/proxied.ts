@@ -10,7 +10,7 @@
 //   16     that port, and a flag for responding with an SPP header
 //   18-19  arrival time (float64)
 
-import { AF_INET6, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
+import { AF_INET6, portOf, SOCKADDR, SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { IPV4_MAPPED_MARKER_WORD, NetworkSet } from '@skep/wire/net/network-set.ts'
 import { LOCAL, ProxyHeader, SPP, writeSpp } from '@skep/wire/net/proxy-header.ts'
@@ -32,6 +32,8 @@ import {
   saveReplyAddress,
 } from '../socket/slots.ts'
 import type { UdpSocket } from '../socket/socket.ts'
+
+const { ipv4Address: IPV4_ADDRESS, ipv6Address: IPV6_ADDRESS } = SOCKADDR
 
 const ROUTE_DEST_IP_WORD_OFFSET = 12
 const ROUTE_DEST_PORT_WORD_OFFSET = 16
@@ -161,10 +163,10 @@ export class ProxiedPort {
     const { inbox } = this.socket
     const f = i * SOCKADDR_WORDS
     const v4 = inbox.family === 4
-    const p0 = v4 ? 0 : inbox.senders[f + 2]!
-    const p1 = v4 ? 0 : inbox.senders[f + 3]!
-    const p2 = v4 ? IPV4_MAPPED_MARKER_WORD : inbox.senders[f + 4]!
-    const p3 = v4 ? inbox.senders[f + 1]! : inbox.senders[f + 5]!
+    const p0 = v4 ? 0 : inbox.senders[f + IPV6_ADDRESS]!
+    const p1 = v4 ? 0 : inbox.senders[f + IPV6_ADDRESS + 1]!
+    const p2 = v4 ? IPV4_MAPPED_MARKER_WORD : inbox.senders[f + IPV6_ADDRESS + 2]!
+    const p3 = v4 ? inbox.senders[f + IPV4_ADDRESS]! : inbox.senders[f + IPV6_ADDRESS + 3]!
     if (
       !(this.isOnLoopback && LOOPBACK.hasIpv6(p0, p1, p2, p3)) &&
       !this.trustedProxies.current.hasIpv6(p0, p1, p2, p3)
@@ -191,10 +193,10 @@ export class ProxiedPort {
     to.senders[t] = local
       ? (inbox.senders[f]! & 0xffff0000) | AF_INET6
       : AF_INET6 | ((clientPort >>> 8) << 16) | ((clientPort & 0xff) << 24)
-    to.senders[t + 2] = local ? p0 : words[0]!
-    to.senders[t + 3] = local ? p1 : words[1]!
-    to.senders[t + 4] = local ? p2 : words[2]!
-    to.senders[t + 5] = local ? p3 : words[3]!
+    to.senders[t + IPV6_ADDRESS] = local ? p0 : words[0]!
+    to.senders[t + IPV6_ADDRESS + 1] = local ? p1 : words[1]!
+    to.senders[t + IPV6_ADDRESS + 2] = local ? p2 : words[2]!
+    to.senders[t + IPV6_ADDRESS + 3] = local ? p3 : words[3]!
     const route = j * PROXY_ROUTE_WORDS
     saveReplyAddress(inbox, i, to.proxyRoutes, route)
     for (let w = 0; w < 4; w++) to.proxyRoutes[route + ROUTE_DEST_IP_WORD_OFFSET + w] = words[4 + w]!
@@ -240,8 +242,8 @@ export class ProxiedPort {
               out.bytes,
               at,
               outboxRecipientBytes,
-              a + 8,
-              (outboxRecipientBytes[a + 2]! << 8) | outboxRecipientBytes[a + 3]!,
+              a + 4 * IPV6_ADDRESS,
+              portOf(outbox.recipients, o * SOCKADDR_WORDS),
               outboxRouteBytes,
               (route + ROUTE_DEST_IP_WORD_OFFSET) * 4,
               portWord & 0xffff,

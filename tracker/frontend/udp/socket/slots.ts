@@ -288,7 +288,7 @@ export function saveReplyAddress(inbox: Inbox, i: number, endpoints: Int32Array,
   const f = i * SOCKADDR_WORDS
   if (inbox.family === 4) {
     endpoints[at] = inbox.senders[f]!
-    endpoints[at + 1] = inbox.senders[f + 1]!
+    endpoints[at + SOCKADDR.ipv4Address] = inbox.senders[f + SOCKADDR.ipv4Address]!
     endpoints[at + SAVED_LOCAL_ADDRESS] = inbox.pktinfo[i * IPV4_PKTINFO_WORDS + IPV4_LOCAL_ADDRESS]!
     return
   }
