@@ -138,7 +138,9 @@ export const SESSION = defineRecord({
 })
 export type StoredSession = ViewOf<typeof SESSION>
 
-/** The number of a passkey's sessions. It has the index of the passkey's slot, which a later one may reuse. */
+/**
+ * The number of a passkey's sessions. It has the index of the passkey's slot, which a later one may reuse.
+ */
 export const SESSION_COUNT = defineRecord({ passkey: int32, count: int32 })
 
 const ORIGIN_SERIAL_BITS = 13
