@@ -84,6 +84,12 @@ async function testSwarm(packages: string, urls: readonly string[], infoHash: st
     assert.equal((await scraped).incomplete, 1)
   }
   await Promise.all([ann, bob].map((client) => new Promise<void>((done) => client.destroy(done))))
-  assert.deepEqual(failures, [])
-  return messages !== undefined
+  const hasConnected = messages !== undefined
+  // The client may also report the failed handshake that the caller retries.
+  const isHandshakeFailure = (message: string) => !hasConnected && message.includes('Ice connection')
+  assert.deepEqual(
+    failures.filter((message) => !isHandshakeFailure(message)),
+    [],
+  )
+  return hasConnected
 }
