@@ -75,7 +75,7 @@ export class SimReplica {
   controller: ShardController | null = null
   appliedCount = 0
   /** The term in which the replica believes that it leads, or 0. */
-  believedTerm = 0
+  assumedLeaderTerm = 0
   isCutFromOwnShard = false
   isCutFromOtherShards = false
   /** True if the last applied change was ignored because its slot was not served. */
@@ -169,7 +169,7 @@ export class SimReplica {
         // A leader's lease ends before another is elected, and begins once it has applied the log.
         canServeReads: () => shard.leader === this && this.appliedCount >= shard.entryCountAtElection,
       },
-      leaderTerm: () => this.believedTerm,
+      leaderTerm: () => this.assumedLeaderTerm,
       leaderAddress: () => shard.leader?.address ?? '',
       memberAddresses: () => shard.replicas.slice(0, shard.memberCount).map(({ address }) => address),
       memberStates: () => [],
@@ -287,14 +287,14 @@ export class SimShard {
     if (this.leader !== null || !candidate.isConnected || !random.chance(0.6)) return
     this.leader = candidate
     this.entryCountAtElection = this.log.length
-    candidate.believedTerm = ++this.term
+    candidate.assumedLeaderTerm = ++this.term
   }
 
   killLeader(): void {
     const { leader, deployment } = this
     if (leader === null) return
     this.leader = leader.controller = null
-    leader.believedTerm = 0
+    leader.assumedLeaderTerm = 0
     deployment.clock.after(deployment.random.between(100, 4000), () => {
       if (deployment.random.chance(0.3)) leader.installSnapshot()
       leader.start()
@@ -356,7 +356,7 @@ export class SimShard {
     leader.isCutFromOtherShards = !leader.isCutFromOwnShard || random.chance(0.5)
     if (leader.isCutFromOwnShard) this.leader = null
     clock.after(random.between(100, 5000), () => {
-      if (this.leader !== leader) leader.believedTerm = 0
+      if (this.leader !== leader) leader.assumedLeaderTerm = 0
       leader.isCutFromOwnShard = leader.isCutFromOtherShards = false
     })
   }
@@ -396,7 +396,8 @@ export class SimDeployment {
         shard.tick()
         if (this.advancesClusterTime && shard.leader !== null && random.chance(TICK_MS / 4000))
           shard.advanceTime(2000)
-        for (const { controller, believedTerm } of shard.replicas) if (believedTerm !== 0) controller?.tick()
+        for (const { controller, assumedLeaderTerm } of shard.replicas)
+          if (assumedLeaderTerm !== 0) controller?.tick()
       }
     })
   }

@@ -42,7 +42,7 @@ export class Growths {
     const { deployment, random } = this
     const memoryMiB = GROWTH_SIZES_MIB.find((size) => size > shard.learner.store.capacity.memoryMiB)
     if (memoryMiB === undefined || shard.leader === null || !deployment.isNetworkFaulty) return
-    const follower = shard.replicas.find((each) => each !== shard.learner && each.believedTerm === 0)
+    const follower = shard.replicas.find((each) => each !== shard.learner && each.assumedLeaderTerm === 0)
     const receiver = random.chance(DURING_SNAPSHOT_CHANCE) ? follower : undefined
     deployment.trace(
       `shard ${shard.id} grows to ${memoryMiB} MiB ${occasion}${receiver ? ', during a snapshot' : ''}`,

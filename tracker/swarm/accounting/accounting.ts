@@ -56,7 +56,7 @@ export class Accounting {
     const announce = decodeAnnounce(this.store, words, at)
     const credential = this.credentialOf(announce)
     if (hasPortZero(header)) {
-      // Nobody can connect to this client, so it gets neither a peer nor an account.
+      // No peer can connect to this client, so it is not stored and gets no account.
       if (credential) this.appendTransfer(announce, credential, this.credit(announce, credential, null))
       return false
     }
