@@ -21,7 +21,7 @@ import type { Store } from '../table/store.ts'
 import { idleBucketsOf } from './account-finder.ts'
 import { sweepAccounts } from './account-sweep.ts'
 import { type AccountPeers, Accounts } from './accounts.ts'
-import { type Announce, decodeAnnounce, isAccountable } from './announce.ts'
+import { Announce, isAccountable } from './announce.ts'
 import { TransferFeed } from './feed.ts'
 import { SessionLedger } from './ledger.ts'
 import { PresenceFeed } from './presence.ts'
@@ -53,7 +53,7 @@ export class Accounting {
     const { passkeys } = this.store.control
     if ((header & HAS_PASSKEY_FLAG) === 0) return passkeys !== 'required' || this.refuse()
     if (passkeys === 'off') return !hasPortZero(header)
-    const announce = decodeAnnounce(this.store, words, at)
+    const announce = new Announce(this.store, words, at)
     const credential = this.credentialOf(announce)
     if (hasPortZero(header)) {
       // No peer can connect to this client, so it is not stored and gets no account.
@@ -75,7 +75,7 @@ export class Accounting {
   /** Credits the logged change record at words[at], which has the event `stopped`. Remove its peer first. */
   recordStop(words: Int32Array, at: number): void {
     if (!isAccountable(words[at]!) || this.store.control.passkeys === 'off') return
-    const announce = decodeAnnounce(this.store, words, at)
+    const announce = new Announce(this.store, words, at)
     const credential = this.credentialOf(announce)
     if (credential !== null) this.record(announce, credential, this.accounts.find(announce), 'leaves')
   }
@@ -86,7 +86,7 @@ export class Accounting {
    */
   claimCompletion(words: Int32Array, at: number): boolean {
     if (!isAccountable(words[at]!)) return true
-    const announce = decodeAnnounce(this.store, words, at)
+    const announce = new Announce(this.store, words, at)
     return this.credentialOf(announce) === null || this.ledger.claimCompletion(announce)
   }
 

@@ -28,55 +28,69 @@ const {
   uploaded: UPLOADED,
 } = CHANGE_BODY.offsets
 
-/** The arrays share the memory of the change record. */
-export type Announce = Report & {
+/** The arrays share the memory of the change record. Those that few announces need are created on demand. */
+export class Announce implements Report {
   /** The first word of the change record, with its flags and its port. */
   readonly header: number
   /** The number of the passkey or of the client key. */
   readonly passkey: number
-  /** One word for IPv4, and four for IPv6 or a browser. */
-  readonly address: Int32Array
   readonly infoHash: Int32Array
   /** Null unless `infoHash` is the v2 info_hash of a registered hybrid torrent. */
   readonly v1InfoHash: Int32Array | null
-  readonly peerId: Int32Array
   readonly peerIdHash: number
   readonly totalsHash: number
-}
+  readonly event: Report['event']
+  readonly downloaded: number
+  readonly uploaded: number
+  readonly left: number
+  readonly key: number
+  readonly endpoint: number
+  readonly isIpv6: boolean
+  readonly now: number
+  private readonly words: Int32Array
+  private readonly at: number
+  private readonly body: number
 
-export function decodeAnnounce(store: Store, words: Int32Array, at: number): Announce {
-  const header = words[at]!
-  const body = loggedBodyOffset(words, at)
-  const address = words.subarray(at + 1, body)
-  const isIpv6 = (header & IPV6_FLAG) !== 0
-  // The record of a WebSocket leecher does not contain `left`.
-  const minLeft = isWebPeer(header) && (header & SEEDER_FLAG) === 0 ? 1 : 0
-  return {
-    header,
-    passkey: words[body + PASSKEY]!,
-    address,
-    infoHash: words.subarray(body + INFO_HASH, body + IDENTITY_TAG),
-    v1InfoHash: v1InfoHashOf(store, words, body + INFO_HASH),
-    peerId: words.subarray(body + PEER_ID, body + KEY),
-    peerIdHash: hashPeerId(words, body + PEER_ID),
-    totalsHash: hashTotals(words, body),
-    event: eventOf(header),
-    downloaded: readUint64(words, body + DOWNLOADED),
-    uploaded: readUint64(words, body + UPLOADED),
-    left: Math.max(minLeft, readUint64(words, body + LEFT)),
-    key: words[body + KEY]!,
-    endpoint: hashEndpoint(header, address),
-    isIpv6,
-    now: store.timeSeconds,
+  /** Decodes the logged change record at words[at]. */
+  constructor(store: Store, words: Int32Array, at: number) {
+    const header = words[at]!
+    const body = loggedBodyOffset(words, at)
+    // The record of a WebSocket leecher does not contain `left`.
+    const minLeft = isWebPeer(header) && (header & SEEDER_FLAG) === 0 ? 1 : 0
+    this.header = header
+    this.passkey = words[body + PASSKEY]!
+    this.infoHash = words.subarray(body + INFO_HASH, body + IDENTITY_TAG)
+    this.v1InfoHash = v1InfoHashOf(store, words, body + INFO_HASH)
+    this.peerIdHash = hashPeerId(words, body + PEER_ID)
+    this.totalsHash = hashTotals(words, body)
+    this.event = eventOf(header)
+    this.downloaded = readUint64(words, body + DOWNLOADED)
+    this.uploaded = readUint64(words, body + UPLOADED)
+    this.left = Math.max(minLeft, readUint64(words, body + LEFT))
+    this.key = words[body + KEY]!
+    this.endpoint = hashEndpoint(header >>> 16, words, at + 1, body)
+    this.isIpv6 = (header & IPV6_FLAG) !== 0
+    this.now = store.timeSeconds
+    this.words = words
+    this.at = at
+    this.body = body
+  }
+
+  /** One word for IPv4, and four for IPv6 or a browser. */
+  get address(): Int32Array {
+    return this.words.subarray(this.at + 1, this.body)
+  }
+
+  get peerId(): Int32Array {
+    return this.words.subarray(this.body + PEER_ID, this.body + KEY)
   }
 }
 
-/** Hashes the address and the port, or a browser's peer_id. */
-function hashEndpoint(header: number, address: Int32Array): number {
-  const port = header >>> 16
-  return address.length === 1
-    ? hashPeerIdentity(port, address[0]!, 0, 0, 0, 1)
-    : hashPeerIdentity(port, address[0]!, address[1]!, address[2]!, address[3]!, 1)
+/** Hashes the port and the address in words[at..end), or a browser's peer_id. */
+function hashEndpoint(port: number, words: Int32Array, at: number, end: number): number {
+  return end === at + 1
+    ? hashPeerIdentity(port, words[at]!, 0, 0, 0, 1)
+    : hashPeerIdentity(port, words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, 1)
 }
 
 function eventOf(header: number): Report['event'] {

@@ -2,7 +2,7 @@
 // most one peer per address family in a swarm, and its identity tag finds that peer.
 
 import type { AccountPeers } from '../accounting/accounts.ts'
-import { decodeAnnounce, identityTagForPasskey } from '../accounting/announce.ts'
+import { Announce, identityTagForPasskey } from '../accounting/announce.ts'
 import type { Account } from '../records/accounting.ts'
 import { copyWords } from '../records/record.ts'
 import {
@@ -58,7 +58,7 @@ export function accountPeersOf(
       family.copyDetails(unit, record, body + peerId)
       if (found.seeder) record[body + peerId + UNCOUNTED_MARK_OFFSET] = 0
       record[body + passkey] = account.passkey
-      return decodeAnnounce(store, record, 0)
+      return new Announce(store, record, 0)
     },
     matchEndpoint(account, { header, address, isIpv6 }) {
       const k = store.findTorrentOffset(account.infoHash, 0)
