@@ -3,7 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { setImmediate } from 'node:timers/promises'
-import { BatchQueue, limitConcurrency, limitConcurrencyUnlessSlow, shareCalls } from './concurrency.ts'
+import {
+  BatchQueue,
+  limitConcurrency,
+  limitConcurrencyUnlessSlow,
+  shareCalls,
+  shareNextCall,
+} from './concurrency.ts'
 
 test('a task that takes many slots delays the others, which then start together and in order', async () => {
   const limit = limitConcurrency(4)
@@ -64,4 +70,18 @@ test('equal calls share work that has not started, and never work that has', asy
   results.push(call('a'))
   release.resolve()
   assert.deepEqual(await Promise.all(results), ['a1', 'b2', 'a1', 'a3'])
+})
+
+test('callers never get the result of a call that began before them, even after a failure', async () => {
+  const calls: PromiseWithResolvers<string>[] = []
+  const read = shareNextCall(() => calls[calls.push(Promise.withResolvers()) - 1]!.promise)
+  const first = read()
+  await setImmediate()
+  const later = [read(), read()]
+  calls[0]!.reject(new Error('old'))
+  await assert.rejects(first, /old/)
+  await setImmediate()
+  assert.equal(calls.length, 2)
+  calls[1]!.resolve('new')
+  assert.deepEqual(await Promise.all(later), ['new', 'new'])
 })

@@ -130,27 +130,20 @@ export function awaitOrTimeOut<T>(ms: number, promise: Promise<T>): Promise<T | 
   return Promise.race([promise, timeout.promise]).finally(() => clearTimeout(timer))
 }
 
-/** Runs `work` one call at a time. All callers that arrive during a call share the next one. */
-export function shareNextCall(work: () => Promise<void>): typeof work {
-  let running = Promise.resolve()
-  let next: Promise<void> | null = null
+/**
+ * Runs `work` one call at a time. All callers that arrive during a call share the next one, so no caller gets
+ * a result that was read before it asked.
+ */
+export function shareNextCall<T>(work: () => Promise<T>): typeof work {
+  let idle: Promise<unknown> = Promise.resolve()
+  let next: Promise<T> | null = null
   return () => {
-    next ??= running.then(() => {
+    if (next !== null) return next
+    next = idle.then(() => {
       next = null
-      running = work()
-      return running
+      return work()
     })
+    idle = next.catch(() => {})
     return next
-  }
-}
-
-/** Wraps `compute` so that concurrent callers share one invocation. */
-export function singleFlight<T>(compute: () => Promise<T>): () => Promise<T> {
-  let pending: Promise<T> | null = null
-  return () => {
-    pending ??= compute().finally(() => {
-      pending = null
-    })
-    return pending
   }
 }

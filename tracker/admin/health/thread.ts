@@ -95,20 +95,29 @@ function probeResult(path: string): ProbeResult {
   return { ok: false, reason: `the main thread has not responded for ${Math.round(unresponsiveMs / 1000)} s` }
 }
 
-/** The responses that wait for the main thread. Concurrent requests for a path share one reply. */
-const pendingStatsResponses = new Map<StatsPath, Set<ServerResponse>>()
+/**
+ * The responses that wait for the main thread. Those that arrive after it was asked share the next reply, so
+ * that none gets figures from before its request.
+ */
+const pendingStatsResponses = new Map<StatsPath, Record<'asked' | 'next', Set<ServerResponse>>>()
+
+function askMainThread(path: StatsPath, asked: Set<ServerResponse>): Set<ServerResponse> {
+  pendingStatsResponses.set(path, { asked, next: new Set() })
+  postToMainThread({ kind: 'statsRequest', path })
+  return asked
+}
 
 function requestStats(path: StatsPath, response: ServerResponse): void {
-  if (!pendingStatsResponses.has(path)) postToMainThread({ kind: 'statsRequest', path })
-  const waiting = pendingStatsResponses.get(path) ?? new Set()
-  pendingStatsResponses.set(path, waiting.add(response))
+  const waiting = pendingStatsResponses.get(path)?.next ?? askMainThread(path, new Set())
+  waiting.add(response)
   response.socket?.setTimeout(STATS_TIMEOUT_MS)
   response.once('close', () => waiting.delete(response))
 }
 
 function sendStats({ path, body }: StatsReply): void {
   const type = path === '/stats' && body !== null ? 'application/json' : METRICS_CONTENT_TYPE
-  for (const response of pendingStatsResponses.get(path) ?? [])
+  const { asked, next } = pendingStatsResponses.get(path)!
+  for (const response of asked)
     response
       .writeHead(body === null ? 503 : 200, {
         'Content-Type': type,
@@ -116,7 +125,8 @@ function sendStats({ path, body }: StatsReply): void {
         Connection: 'close',
       })
       .end(body ?? 'the replica is not running\n')
-  pendingStatsResponses.delete(path)
+  if (next.size > 0) askMainThread(path, next)
+  else pendingStatsResponses.delete(path)
 }
 
 async function handleRequest(request: IncomingMessage, response: ServerResponse): Promise<void> {

@@ -3,7 +3,7 @@
 
 import type { Socket } from 'node:net'
 import type { Descriptor } from '@skep/native/tcp.ts'
-import { singleFlight } from '@skep/runtime/concurrency.ts'
+import { shareNextCall } from '@skep/runtime/concurrency.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import {
@@ -218,8 +218,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.pageDataSources = {
       ...options,
       httpPort: () => this.port,
-      stats: singleFlight(async () => options.stats()),
-      metricsText: singleFlight(options.metricsText),
+      stats: shareNextCall(async () => options.stats()),
+      metricsText: shareNextCall(options.metricsText),
     }
   }
 

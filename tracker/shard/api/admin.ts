@@ -4,7 +4,7 @@
 import { setTimeout } from 'node:timers/promises'
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
-import { singleFlight } from '@skep/runtime/concurrency.ts'
+import { shareNextCall } from '@skep/runtime/concurrency.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type Health, healthOf } from '@skep/wire/tracker/health.ts'
@@ -71,7 +71,7 @@ export class ShardAdmin {
   private readonly caller: ShardCaller
   private readonly readStatus: ReadStatus
   /** Concurrent listings share one collection. */
-  private readonly collectLoad = singleFlight(() => collectLoad(this.caller))
+  private readonly collectLoad = shareNextCall(() => collectLoad(this.caller))
   private recentHealth = Promise.resolve(healthOf())
   private healthExpiresAtMs = 0
 
