@@ -289,7 +289,7 @@ export class AnnouncePipeline {
   completeRecord(words: Int32Array, at: number): void {
     words[at + change.CHANGE_PASSKEY_OFFSET] = this.credentialNumber
     if (this.credentialNumber !== 0) words[at]! |= HAS_PASSKEY_FLAG | HAS_PEER_DETAILS_FLAG
-    else if (this.storesPeerDetails && !isWebPeer(words[at]!)) words[at]! |= HAS_PEER_DETAILS_FLAG
+    else if (this.storesPeerDetails) words[at]! |= HAS_PEER_DETAILS_FLAG
   }
 
   /** True if the client lists reject the change record at words[at]. They never reject a leave. */
@@ -327,7 +327,7 @@ export class AnnouncePipeline {
     return addresses.addressRejectionMessage(addressClassOf(request), isIpv6, words)
   }
 
-  /** The interval of a browser, in seconds. */
+  /** The interval of a browser, in seconds, unless its swarm is small (frontend/ws/peers/intervals.ts). */
   get webIntervalSeconds(): number {
     return Math.min(this.normalIntervalSeconds, MAX_WEB_INTERVAL_SECONDS)
   }

@@ -321,12 +321,15 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
   const { identity, clock, incarnations, member, membersMachine, statusReports, mainLoopCallbacks } = parts
   const { replica } = member
   const { lastIndex } = parts.log
-  /** Probes and pings give the loop no work, and waking it for each would cost more than they do. */
+  /**
+   * Probes, pings and relayed signals give the loop no work, and waking it for each would cost more than they
+   * do.
+   */
   let hasWorkForLoop = false
   network.attachMember(identity.clusterId, identity.memberId, incarnations.ownIncarnation, {
     onFrame: (frame) => {
-      hasWorkForLoop ||= frame.kind !== PROBE_FRAME
       if (parts.webSocketRelay.tryDeliverRelayFrame(frame)) return
+      hasWorkForLoop ||= frame.kind !== PROBE_FRAME
       const report = statusReports.storeReportFromFrame(frame, clock.now())
       if (report !== null) mergeIncarnations(parts, network, frame, report.incarnations)
       member.receiveFrame(frame, clock.now())

@@ -6,6 +6,8 @@ import { type Frame, WEBSOCKET_RELAY_FRAME } from '../replica/transport/frames/f
 import type { OutgoingRelayMessage, RelayEvent } from '../threads/relay.ts'
 import type { Network } from './network.ts'
 
+const UTF8 = new TextDecoder()
+
 export class WebSocketRelay {
   private readonly port: MessagePort | undefined
   private readonly network: Network | null
@@ -21,9 +23,10 @@ export class WebSocketRelay {
     this.port = port
     this.network = network
     this.postToFrontEnd({ kind: 'self', ...self })
-    port?.on('message', ({ to, body }: OutgoingRelayMessage) =>
-      network?.transport.sendWebSocketRelay(to, body),
-    )
+    port?.on('message', ({ to, body }: OutgoingRelayMessage) => {
+      if (network?.transport.sendWebSocketRelay(to, Buffer.from(body)) !== true)
+        this.postToFrontEnd({ kind: 'dropped', body })
+    })
     // The message port to the WebSocket front end must not keep the replica thread alive.
     port?.unref()
   }
@@ -37,7 +40,7 @@ export class WebSocketRelay {
    */
   tryDeliverRelayFrame(frame: Frame): boolean {
     if (frame.kind !== WEBSOCKET_RELAY_FRAME) return false
-    this.postToFrontEnd({ kind: 'relay', from: frame.from, body: Uint8Array.from(frame.body) })
+    this.postToFrontEnd({ kind: 'relay', from: frame.from, body: UTF8.decode(frame.body) })
     return true
   }
 

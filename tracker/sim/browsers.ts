@@ -5,7 +5,8 @@
 import { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '../announce/auth/presented-credential.ts'
 import { createWebCounts } from '../frontend/ws/connection/counters.ts'
-import { type Client, PeerRegistry } from '../frontend/ws/connection/peer-registry.ts'
+import { type Client, PeerRegistry } from '../frontend/ws/peers/registry.ts'
+import { SignalRelay } from '../frontend/ws/signals/relay.ts'
 import { WebTracker, type WebTrackerOptions } from '../frontend/ws/tracker.ts'
 import type { FrontEndDependencies } from './front-end.ts'
 import { REQUEST_TIMEOUT_MS } from './host.ts'
@@ -31,7 +32,7 @@ export function startBrowsers({ clock, sharedServingState, ringBuffers, ...optio
     maxAwaitingLeader: MAX_ANNOUNCES_PER_ROUND,
     counts: createWebCounts(),
     registry: new PeerRegistry(),
-    sendToReplica: () => {},
+    relay: new SignalRelay(() => {}),
   })
   const clients = Array.from({ length: PEER_ID_COUNT }, connect)
   const runRound = (round: number): void => {
@@ -45,6 +46,7 @@ export function startBrowsers({ clock, sharedServingState, ringBuffers, ...optio
         peer_id: String.fromCharCode(peer).repeat(20),
         left: random.below(2),
         event: random.pick([undefined, 'started', 'completed', 'stopped']),
+        offers: [{ offer_id: 'o', offer: { type: 'offer', sdp: '' } }],
       }
       tracker.handleMessage(clients[peer]!, JSON.stringify(announce), nowMs)
       if (!random.chance(0.15)) continue
@@ -52,7 +54,6 @@ export function startBrowsers({ clock, sharedServingState, ringBuffers, ...optio
       clients[peer] = connect()
     }
     tracker.runPeriodicChecks(nowMs)
-    tracker.refreshPeers(nowMs)
     const stops = random.chance(0.02)
     if (stops) tracker.stop(nowMs)
     tracker.pendingChanges.publishToReplicaThread(sharedServingState)

@@ -365,13 +365,9 @@ class CaseRunner {
     const a = new WebAnnouncer(this.store, 1, self)
     const what = a.announce(words, 0, integerOption(c, 'want', 10))
     if (what !== 'no update' && what !== 'refresh') return ANNOUNCE_RESULT_NAMES[what]
-    const found = Array.from({ length: a.selectedPeerCount }, (_, i) => {
-      const name = Buffer.from(a.selectedPeerIds.subarray(i * 20 + 1, i * 20 + 20))
-        .toString()
-        .replace(/\0+$/, '')
-      const bits = [...Array(16).keys()]
-        .map((bit) => a.ownerReplicaMasks[i]! & (1 << bit))
-        .filter((bit) => bit !== 0)
+    const found = a.recipients.map(({ peerId, ownerMask }) => {
+      const name = peerId.slice(1).replace(/\0+$/, '')
+      const bits = [...Array(16).keys()].map((bit) => ownerMask & (1 << bit)).filter((bit) => bit !== 0)
       return `@${name} at ${bits.map((bit) => memberOfOwnerBit(this.store, bit)).join()}`
     })
     return [

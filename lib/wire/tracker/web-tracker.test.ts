@@ -34,6 +34,7 @@ test('parses an announce with offers and ignores unknown fields', () => {
       offers: [makeOffer(1), makeOffer(2), makeOffer(3)],
     }),
     {
+      ignoredOfferCount: 1,
       kind: 'announce',
       infoHash: INFO_HASH,
       peerId: PEER_ID,

@@ -38,7 +38,12 @@ export type WebRequestError = {
 
 type JsonFields = Readonly<Record<string, unknown>>
 
-export function readWebRequest(text: string): WebRequest | WebRequestError {
+/**
+ * The number of an announce's offers that are malformed or beyond a limit. It is absent if there are none.
+ */
+type IgnoredOffers = { readonly ignoredOfferCount?: number }
+
+export function readWebRequest(text: string): (WebRequest & IgnoredOffers) | WebRequestError {
   let message: unknown
   try {
     message = JSON.parse(text)
@@ -71,11 +76,16 @@ function is20ByteString(value: unknown): value is string {
   return typeof value === 'string' && value.length === 20 && /^[\0-\xff]*$/.test(value)
 }
 
-function parseAnnounce(fields: JsonFields, infoHash: string, peerId: string): WebRequest {
+function parseAnnounce(fields: JsonFields, infoHash: string, peerId: string): WebRequest & IgnoredOffers {
   const { event, left, offers, numwant, downloaded, uploaded } = fields
   const known = event === 'started' || event === 'stopped' || event === 'completed'
   const offerList = Array.isArray(offers) ? offers : []
   const maxOffers = Math.min(MAX_OFFERS, typeof numwant === 'number' && numwant >= 0 ? numwant : MAX_OFFERS)
+  const validOffers = offerList.slice(0, maxOffers).flatMap((each: unknown) => {
+    const { offer, offer_id } = (each ?? {}) as JsonFields
+    return parseOffer(offer, 'offer', offer_id) ?? []
+  })
+  const ignoredOfferCount = offerList.length - validOffers.length
   return {
     kind: 'announce',
     infoHash,
@@ -85,10 +95,8 @@ function parseAnnounce(fields: JsonFields, infoHash: string, peerId: string): We
     seeder: (typeof left === 'number' || typeof left === 'string') && left !== '' && Number(left) === 0,
     downloadedBytes: parseByteCount(downloaded),
     uploadedBytes: parseByteCount(uploaded),
-    offers: offerList.slice(0, maxOffers).flatMap((each: unknown) => {
-      const { offer, offer_id } = (each ?? {}) as JsonFields
-      return parseOffer(offer, 'offer', offer_id) ?? []
-    }),
+    offers: validOffers,
+    ...(ignoredOfferCount > 0 && { ignoredOfferCount }),
   }
 }
 
@@ -186,9 +194,4 @@ export function encodeForwardedSignal(
     peer_id: peerId,
     offer_id: id,
   })
-}
-
-/** True if a result of `encodeForwardedSignal` is an offer. */
-export function isForwardedOffer(text: string): boolean {
-  return text.startsWith('{"offer"')
 }

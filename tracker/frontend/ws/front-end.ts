@@ -14,14 +14,14 @@ import { monotonicMs, SharedReplicaState } from '../../threads/state.ts'
 import { PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import type { WebSocketWorkBudget } from '../http/websocket-upgrade.ts'
 import { createWebCounts } from './connection/counters.ts'
-import { PeerRegistry } from './connection/peer-registry.ts'
 import { type Handshake, WebSockets } from './connection/server.ts'
+import { PeerRegistry } from './peers/registry.ts'
 import { ShardProxy } from './shard-proxy.ts'
+import { SignalRelay } from './signals/relay.ts'
 import { WebTracker } from './tracker.ts'
 
 /** Interval between the checks for timed-out requests and connections, in milliseconds. */
-const TIMEOUT_CHECK_INTERVAL_MS = 50
-const PEER_REFRESH_INTERVAL_MS = 1000
+const TIMEOUT_CHECK_INTERVAL_MS = 100
 /**
  * Fraction of the rate-limiting threshold (`floodThreshold`) that applies to WebSocket announces. Each costs
  * as much as eight UDP or HTTP announces.
@@ -77,8 +77,8 @@ class FrontEnd implements WebFrontEnd {
   private readonly replicaRelayPort: MessagePort
   private readonly requestTimeoutMs: number
   private readonly sweeper: PeriodicClientSweeper
-  private readonly peerRefreshTimer: NodeJS.Timeout
-  private isChangeFlushScheduled = false
+  private readonly relay: SignalRelay
+  private isFlushScheduled = false
 
   constructor(options: WebOptions, localMember: { readonly id: number; readonly incarnation: number }) {
     const { replicaRelayPort } = options
@@ -86,6 +86,9 @@ class FrontEnd implements WebFrontEnd {
     this.servingState = new SharedReplicaState(options.servingState)
     this.replicaRelayPort = replicaRelayPort
     this.requestTimeoutMs = options.requestTimeoutMs
+    this.relay = new SignalRelay((to, body) =>
+      replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
+    )
     this.tracker = new WebTracker({
       ...options,
       localMember,
@@ -94,7 +97,7 @@ class FrontEnd implements WebFrontEnd {
       shardProxy: options.shards && this.createShardProxy(options.shards),
       servingState: this.servingState,
       store: new Store(options.store),
-      sendToReplica: (to, body) => replicaRelayPort.postMessage({ to, body } satisfies OutgoingRelayMessage),
+      relay: this.relay,
       floodThreshold: (options.floodThreshold ?? 0) * WS_SHARE_OF_FLOOD_THRESHOLD,
       seed: (Math.random() * 2 ** 31) | 1,
     })
@@ -104,19 +107,17 @@ class FrontEnd implements WebFrontEnd {
       now: monotonicMs,
       onMessage: (client, text, nowMs, arrivedAtMs) => {
         this.tracker.handleMessage(client, text, nowMs, arrivedAtMs)
-        this.scheduleChangeFlush()
+        this.scheduleFlush()
       },
       onClientClosed: (client) => this.tracker.onClientClosed(client),
     })
     replicaRelayPort.on('message', (message: RelayEvent) => {
-      if (message.kind === 'reach') this.tracker.setReachableMembers(message.reachableMemberIds)
-      else if (message.kind === 'relay') this.tracker.handleRelayedSignal(message.body, message.from)
+      const { signals } = this.tracker
+      if (message.kind === 'reach') this.relay.setReachableMembers(message.reachableMemberIds)
+      else if (message.kind === 'relay') signals.receiveRelayed(message.body, message.from, monotonicMs())
+      else if (message.kind === 'dropped') signals.countDropped(message.body)
     })
     this.sweeper = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () => this.runChecks())
-    this.peerRefreshTimer = setInterval(() => {
-      this.tracker.refreshPeers(monotonicMs())
-      this.scheduleChangeFlush()
-    }, PEER_REFRESH_INTERVAL_MS)
   }
 
   private createShardProxy(shards: ShardClient): ShardProxy {
@@ -128,7 +129,7 @@ class FrontEnd implements WebFrontEnd {
       handleRequest: (client, request, arrivedAtMs) => {
         this.sweeper.resumeNormalRate()
         this.tracker.handleRequest(client, request, monotonicMs(), arrivedAtMs)
-        this.scheduleChangeFlush()
+        this.scheduleFlush()
       },
       reject: (client, request, outcome) => this.tracker.reject(client, request, outcome),
       onClientClosed: (client) => this.tracker.onClientClosed(client),
@@ -144,26 +145,28 @@ class FrontEnd implements WebFrontEnd {
     const nowMs = monotonicMs()
     this.sockets.runPeriodicChecks(nowMs)
     this.tracker.runPeriodicChecks(nowMs)
-    this.scheduleChangeFlush()
-    return this.sockets.size + this.registry.size + this.tracker.pendingChanges.usedSlotCount > 0
+    this.scheduleFlush()
+    return this.sockets.size > 0 || !this.tracker.isIdle
   }
 
-  /** Schedules passing the swarm changes of this event loop iteration to the replica thread as one batch. */
-  private scheduleChangeFlush(): void {
-    if (this.isChangeFlushScheduled || !this.tracker.pendingChanges.hasUnpublishedChanges) return
-    this.isChangeFlushScheduled = true
-    setImmediate(this.flushChangesToReplica)
+  /** Schedules passing the changes and signals of this event loop iteration to the replica thread. */
+  private scheduleFlush(): void {
+    const hasOutput = this.tracker.pendingChanges.hasUnpublishedChanges || this.relay.hasUnsentSignals
+    if (this.isFlushScheduled || !hasOutput) return
+    this.isFlushScheduled = true
+    setImmediate(this.flushToReplica)
   }
 
-  private readonly flushChangesToReplica = (): void => {
-    this.isChangeFlushScheduled = false
+  private readonly flushToReplica = (): void => {
+    this.isFlushScheduled = false
+    this.relay.flush()
     this.tracker.pendingChanges.publishToReplicaThread(this.servingState)
     this.tracker.pendingChanges.watchCommitResults(this.respondAfterCommits)
   }
 
   private readonly respondAfterCommits = (): boolean => {
     const needsRetry = this.tracker.respondAfterCommits(monotonicMs())
-    this.scheduleChangeFlush()
+    this.scheduleFlush()
     return needsRetry
   }
 
@@ -187,12 +190,11 @@ class FrontEnd implements WebFrontEnd {
     // expire instead.
     const until = this.servingState.canServeReads(nowMs) ? nowMs + this.requestTimeoutMs : nowMs
     this.tracker.stop(nowMs)
-    this.flushChangesToReplica()
+    this.flushToReplica()
     await this.sockets.stop('this tracker replica is stopping; reconnect to another one')
     while (this.tracker.pendingChanges.usedSlotCount > 0 && monotonicMs() < until)
-      await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))
+      await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 10))
     this.sweeper.stop()
-    clearInterval(this.peerRefreshTimer)
     this.replicaRelayPort.close()
   }
 }

@@ -20,15 +20,21 @@ import {
   MAX_PEERS_PER_REPLICA,
   MAX_TORRENTS_PER_CLIENT,
   type WebPeer,
-} from './connection/peer-registry.ts'
-import { NO_OFFERS, offersOf, WaitingOfferSizeBudget } from './offers.ts'
+} from './peers/registry.ts'
+import {
+  type Announce,
+  countRejectedSignals,
+  NO_OFFERS,
+  offersOf,
+  WaitingOfferSizeBudget,
+} from './signals/offers.ts'
 
 const SERVICE = 'websocket-client'
 /** Maximum number of requests that wait for their slot to have an owner, and the share of one client. */
 const MAX_PARKED_REQUESTS = 4096
 const MAX_PARKED_PER_CLIENT = 256
-/** Maximum number of peers that one check announces again. There are 20 checks per second. */
-const MAX_REGISTRATIONS_PER_CHECK = 200
+/** Maximum number of peers that one check announces again. There are 10 checks per second. */
+const MAX_REGISTRATIONS_PER_CHECK = 400
 /** Delay before a client's peers are announced again after its channel was lost. */
 const RECONNECT_DELAY_MS = 1000
 /** Upper bound on how fast the monotonic clocks of two replicas drift apart, as a fraction. */
@@ -43,7 +49,6 @@ const UNREACHED_OUTCOMES = [
 ]
 
 type TorrentRequest = Exclude<WebRequest, { kind: 'scrape' }>
-export type Announce = Extract<WebRequest, { kind: 'announce' }>
 
 /** The first message on a channel. */
 const clientSchema = v.object({ v6: flag, words: arrayOfLength(word, 4), passkey: v.nullable(text) })
@@ -238,12 +243,12 @@ export class ShardProxy {
     for (const { client, request, arrivedAtMs } of this.parkedRequests.splice(0)) {
       const state = this.proxiedClients.get(client)
       this.parkedOfferBudget.release(offersOf(request))
-      if (state === undefined) continue
-      state.parkedCount--
-      const peer = state.peersByKey.get(keyOf(request))
-      // The client has announced again since, and the newer announce decides whether the peer exists.
-      if (request.kind === 'announce' && (request.event === 'stopped') === (peer !== undefined)) continue
-      if (nowMs - arrivedAtMs <= requestTimeoutMs) handleRequest(client, request, arrivedAtMs)
+      if (state !== undefined) state.parkedCount--
+      const hasPeer = state?.peersByKey.has(keyOf(request))
+      // If the client has announced again since, the newer announce decides whether the peer exists.
+      const isSuperseded = request.kind === 'announce' && (request.event === 'stopped') === hasPeer
+      if (state === undefined || isSuperseded) countRejectedSignals(this.options.counts, request)
+      else if (nowMs - arrivedAtMs <= requestTimeoutMs) handleRequest(client, request, arrivedAtMs)
       else reject(client, request, outcomes.SHARD_UNAVAILABLE)
     }
     this.registerMovedPeers(nowMs)

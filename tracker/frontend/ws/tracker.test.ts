@@ -1,150 +1,31 @@
 // Tests the WebTorrent tracker: its responses, the peers in the table, and the routing of offers and answers.
 
 import assert from 'node:assert/strict'
-import { type TestContext, test } from 'node:test'
+import { test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { encodePasskey } from '../../announce/auth/passkey.ts'
-import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
 import { announceCount } from '../../announce/fixtures/counts.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
 import { Channel } from '../../shard/transport/channels.ts'
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/credentials.ts'
-import {
-  accessListChangeEntry,
-  BatchWriter,
-  batchEntry,
-  deniedNetworksChangeEntry,
-} from '../../swarm/entries/entry.ts'
+import { accessListChangeEntry, deniedNetworksChangeEntry } from '../../swarm/entries/entry.ts'
 import { memberOfOwnerBit, ownerBitOf } from '../../swarm/peers/socket-owners.ts'
-import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { TORRENT } from '../../swarm/records/torrent.ts'
 import { DENY_LIST } from '../../swarm/table/access.ts'
-import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.ts'
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
-import { LocalReplica, type LocalReplicaOptions, MEMBER_ID } from '../http/fixtures/local-replica.ts'
+import { MEMBER_ID } from '../http/fixtures/local-replica.ts'
 import { createWebCounts } from './connection/counters.ts'
-import { type Client, MAX_PEERS_PER_REPLICA, PeerRegistry, type WebPeer } from './connection/peer-registry.ts'
+import { FakeClient, Fixture, INFO_HASH, type Message, offers } from './fixtures/tracker.ts'
+import { MAX_PEERS_PER_REPLICA } from './peers/registry.ts'
 import { ShardProxy } from './shard-proxy.ts'
-import { WebTracker } from './tracker.ts'
-
-const INFO_HASH = 'h'.repeat(20)
-const OTHER_MEMBER_ID = 12
-type Message = Record<string, unknown> & { offer?: { sdp: string }; answer?: { sdp: string } }
-
-class FakeClient implements Client {
-  isClosed = false
-  from = { v6: false, words: Int32Array.of(0x01010108, 0, 0, 0) }
-  readonly credential = new PresentedCredential()
-  isReading = true
-  readonly announcedPeers = new Set<WebPeer>()
-  readonly received: Message[] = []
-  send(text: string): boolean {
-    if (this.isReading) this.received.push(JSON.parse(text))
-    return this.isReading
-  }
-  takeReceived(): Message[] {
-    return this.received.splice(0)
-  }
-}
-
-class Fixture {
-  readonly replica: LocalReplica
-  readonly counts = createWebCounts()
-  readonly registry = new PeerRegistry()
-  readonly tracker: WebTracker
-  readonly relayedMessages: { to: number; body: Uint8Array }[] = []
-  nowMs = 1000
-  private lastBatchNumber = 0
-
-  constructor(
-    t: TestContext,
-    options: LocalReplicaOptions = {},
-    maxAwaitingLeader = 2,
-    shardProxy?: ShardProxy,
-  ) {
-    this.replica = new LocalReplica(options)
-    t.after(() => this.replica.stop())
-    const { store, sharedState: servingState, changeRingBuffers } = this.replica
-    const { counts, registry } = this
-    this.tracker = new WebTracker({
-      store,
-      servingState,
-      changeRingBuffers,
-      counts,
-      registry,
-      requestTimeoutMs: 3000,
-      maxAwaitingLeader,
-      seed: 5,
-      localMember: { id: MEMBER_ID, incarnation: 1 },
-      sendToReplica: (to, body) => this.relayedMessages.push({ to, body }),
-      floodThreshold: 100,
-      shardProxy,
-    })
-  }
-
-  /** Sends one announce, commits it and returns the messages that the client received. */
-  announce(client: FakeClient, peerId: string, more: object = {}, infoHash = INFO_HASH): Message[] {
-    const message = {
-      action: 'announce',
-      info_hash: infoHash,
-      peer_id: peerId.padEnd(20, '-'),
-      left: 1,
-      ...more,
-    }
-    this.tracker.handleMessage(client, JSON.stringify(message), this.nowMs)
-    this.commitPeerChangesAndRespondToClients()
-    return client.takeReceived()
-  }
-
-  commitPeerChangesAndRespondToClients(): void {
-    this.tracker.pendingChanges.publishToReplicaThread(this.replica.sharedState)
-    this.replica.applyQueuedChanges()
-    this.tracker.respondAfterCommits(this.nowMs)
-  }
-
-  /** Advances cluster time and runs the front end's periodic tasks. */
-  advanceSeconds(seconds: number): void {
-    for (let i = 0; i < seconds; i++) {
-      this.nowMs += 1000
-      this.replica.advanceTime(1000)
-      this.tracker.runPeriodicChecks(this.nowMs)
-      this.tracker.refreshPeers(this.nowMs)
-      this.commitPeerChangesAndRespondToClients()
-    }
-  }
-
-  /** Adds a peer that is connected to another process, by default of another member. */
-  addRemotePeer(peerId: string, member = OTHER_MEMBER_ID, incarnation = 1): void {
-    const words = new Int32Array(24)
-    writeWebChangeRecord(words, KIND_PUT_PEER, 0, Buffer.from(peerId.padEnd(20, '-')), Buffer.from(INFO_HASH))
-    const writer = new BatchWriter(4096)
-    writer.beginBatch(member, incarnation, ++this.lastBatchNumber)
-    writer.addChanges(0, { words, at: () => 0 }, 0, 1)
-    this.replica.applyEntry(batchEntry(0, [writer.bytes()]))
-  }
-
-  get swarmCounts(): readonly unknown[] {
-    const client = new FakeClient()
-    this.tracker.handleMessage(client, JSON.stringify({ action: 'scrape', info_hash: INFO_HASH }), this.nowMs)
-    const { complete, incomplete } = (client.received[0]!.files as Record<string, Message>)[INFO_HASH]!
-    return [complete, incomplete]
-  }
-}
-
-function offers(...sdps: string[]) {
-  return {
-    numwant: sdps.length,
-    offers: sdps.map((sdp) => ({ offer: { type: 'offer', sdp }, offer_id: sdp.padEnd(20, '.') })),
-  }
-}
 
 test('delivers each offer to one peer and routes answers back', (t) => {
   const w = new Fixture(t)
   const [ann, bob, cleo] = [new FakeClient(), new FakeClient(), new FakeClient()]
   const [joined] = w.announce(ann, 'ann', { left: 0, event: 'started' })
-  assert.deepEqual([joined!.complete, joined!.incomplete, joined!.interval], [1, 0, 120])
+  assert.deepEqual([joined!.complete, joined!.incomplete, joined!.interval], [1, 0, 10])
   w.announce(bob, 'bob', { event: 'started' })
   const [reply, ...others] = w.announce(cleo, 'cleo', { event: 'started', ...offers('1', '2', '3') })
   assert.deepEqual([reply!.complete, reply!.incomplete, others.length], [1, 2, 0])
@@ -158,19 +39,6 @@ test('delivers each offer to one peer and routes answers back', (t) => {
     [['yes', 'x']],
   )
   assert.deepEqual(w.swarmCounts, [1, 2], 'a WebRTC answer does not change the swarm')
-})
-
-test("does not forward A's offer to B while A has a recent offer from B", (t) => {
-  const w = new Fixture(t)
-  const [ann, bob] = [new FakeClient(), new FakeClient()]
-  w.announce(ann, 'ann')
-  w.announce(bob, 'bob', offers('1'))
-  assert.equal(ann.takeReceived().length, 1)
-  w.announce(ann, 'ann', offers('2'))
-  assert.deepEqual(bob.takeReceived(), [])
-  w.advanceSeconds(60)
-  w.announce(ann, 'ann', offers('3'))
-  assert.equal(bob.takeReceived().length, 1, 'offers are delivered again after the timeout')
 })
 
 test('removes a peer when it stops or its socket closes', (t) => {
@@ -243,22 +111,9 @@ test('only the first connection of a peer can make it a seeder, which gets no of
   assert.deepEqual(w.swarmCounts, [1, 0])
 })
 
-test('offers go to the replica of the first connection while it is reachable', (t) => {
-  const w = new Fixture(t, { storesPeerDetails: true })
-  const [impostor, bob] = [new FakeClient(), new FakeClient()]
-  w.addRemotePeer('far')
-  w.announce(impostor, 'far')
-  w.tracker.setReachableMembers([OTHER_MEMBER_ID])
-  w.announce(bob, 'bob', offers('1'))
-  assert.deepEqual([w.relayedMessages.length, impostor.takeReceived().length], [1, 0])
-  w.tracker.setReachableMembers([])
-  w.announce(bob, 'bob', offers('2'))
-  assert.deepEqual([w.relayedMessages.length, impostor.takeReceived().length], [1, 1])
-})
-
 test('a restarted replica without clients stops the offers for the sockets of its previous process', (t) => {
   const w = new Fixture(t)
-  w.addRemotePeer('ann', MEMBER_ID, 0)
+  w.addRemotePeer('ann', { member: MEMBER_ID, incarnation: 0 })
   const { store } = w.replica
   const bit = ownerBitOf(store, MEMBER_ID, 0)
   assert.equal(memberOfOwnerBit(store, bit), MEMBER_ID)
@@ -266,38 +121,6 @@ test('a restarted replica without clients stops the offers for the sockets of it
   assert.equal(memberOfOwnerBit(store, bit), 0)
   w.tracker.runPeriodicChecks(w.nowMs)
   assert.equal(w.tracker.pendingChanges.usedSlotCount, 0, 'one change is enough')
-})
-
-test('relays offers to a peer on another replica only if that replica is reachable', (t) => {
-  const w = new Fixture(t)
-  const ann = new FakeClient()
-  w.addRemotePeer('far')
-  w.announce(ann, 'ann', offers('1'))
-  assert.equal(w.relayedMessages.length, 0)
-  w.tracker.setReachableMembers([OTHER_MEMBER_ID])
-  w.announce(ann, 'ann', offers('2'))
-  assert.deepEqual(
-    w.relayedMessages.map(({ to }) => to),
-    [OTHER_MEMBER_ID],
-  )
-  const { body } = w.relayedMessages.pop()!
-  assert.equal(
-    Buffer.from(body).toString('latin1', 0, 60),
-    INFO_HASH + 'far'.padEnd(20, '-') + 'ann'.padEnd(20, '-'),
-  )
-  // Messages relayed from the other replica are delivered to local peers.
-  const far = 'far'.padEnd(20, '-')
-  const back = Buffer.concat([
-    Buffer.from(INFO_HASH + 'ann'.padEnd(20, '-') + far),
-    Buffer.from('{"offer_id":"é"}'),
-  ])
-  w.tracker.handleRelayedSignal(back)
-  assert.deepEqual(ann.takeReceived(), [{ offer_id: 'é' }])
-  w.tracker.handleRelayedSignal(
-    Buffer.concat([Buffer.from(INFO_HASH + 'unknown'.padEnd(20, '-') + far), Buffer.from('{}')]),
-  )
-  w.tracker.handleRelayedSignal(new Uint8Array(3))
-  assert.equal(w.counts.undelivered, 2)
 })
 
 test('rejects a denied torrent and removes its connected peers', (t) => {
@@ -334,9 +157,9 @@ test('fails an announce whose commit is rejected or uncertain, and queues only `
 test('keeps a peer whose timer is throttled, even if the lifetime of other peers is shorter', (t) => {
   const w = new Fixture(t, { settings: { intervalSeconds: 60, intervalMaxSeconds: 60 } })
   const ann = new FakeClient()
-  for (let i = 0; i < 3; i++) {
+  for (const seconds of [70, 190, 290, 290]) {
     w.announce(ann, 'ann')
-    w.advanceSeconds(290)
+    w.advanceSeconds(seconds)
   }
   assert.deepEqual([w.swarmCounts, w.counts.restored], [[0, 1], 0])
   assert.equal(w.replica.store.readCounter('joins'), 1)
@@ -348,9 +171,9 @@ test('expires the torrent that an open socket no longer announces, and keeps its
   const announceOther = () => w.announce(ann, 'ann', {}, 'o'.repeat(20))
   w.announce(ann, 'ann', { left: 0 })
   announceOther()
-  w.advanceSeconds(200)
+  w.advanceSeconds(60)
   announceOther()
-  w.advanceSeconds(120)
+  w.advanceSeconds(20)
   assert.deepEqual([w.swarmCounts, w.replica.store.webPeerCount, w.counts.expired], [[0, 0], 1, 1])
   assert.deepEqual(ann.takeReceived(), [{ action: 'announce', info_hash: INFO_HASH, interval: 120 }])
   assert.equal(w.announce(ann, 'ann', { left: 0 })[0]!.complete, 1)
@@ -413,7 +236,7 @@ test('the replica that holds the socket does not announce an expired peer again 
   announce('silent', true)
   for (let round = 0; round < 3; round++) {
     announce('live', false)
-    w.advanceSeconds(120)
+    w.advanceSeconds(60)
   }
   assert.deepEqual(w.swarmCounts, [0, 1])
   shards[OWNER]!.closeRemoteClients('failover')
@@ -432,6 +255,8 @@ test('expires the silent half of 10,000 peers', (t) => {
     w.nowMs += 10
     w.announce(client, `-p${i}`, { left: i % 2 })
   }
+  // The first peers got short intervals.
+  for (const [i, client] of clients.entries()) w.announce(client, `-p${i}`, { left: i % 2 })
   assert.deepEqual(w.swarmCounts, [5000, 5000])
   for (let round = 0; round < 3; round++) {
     for (let i = 1; i < clients.length; i += 2) w.announce(clients[i]!, `-p${i}`)
@@ -488,7 +313,7 @@ test('at the 32 MiB limit on buffered offers, drops further offers, or rejects t
   }
   all()
   // 102 times 320 KiB is just below 32 MiB.
-  assert.equal(w.counts.undelivered, 20)
+  assert.equal(w.counts.offersOverBudget, 20)
   w.commitPeerChangesAndRespondToClients()
   assert(clients.every((client) => client.takeReceived()[0]!.action === 'announce'))
   w.replica.sharedState.setState(WAITING_FOR_LEADER_OR_LEASE)

@@ -67,7 +67,7 @@ export class Announce implements Report {
     this.downloaded = readUint64(words, body + DOWNLOADED)
     this.uploaded = readUint64(words, body + UPLOADED)
     this.left = Math.max(minLeft, readUint64(words, body + LEFT))
-    this.key = words[body + KEY]!
+    this.key = isWebPeer(header) ? 0 : words[body + KEY]!
     this.endpoint = hashEndpoint(header >>> 16, words, at + 1, body)
     this.isIpv6 = (header & IPV6_FLAG) !== 0
     this.now = store.timeSeconds

@@ -157,6 +157,7 @@ export class EntryApplier {
     if (hasUnixTime) this.store.control.unixSeconds = this.currentEntryWords[--n]!
     const w = this.currentEntryWords.subarray(0, n)
     this.advanceClusterTime(timeMs)
+    if (kind !== BATCH_ENTRY_KIND) this.store.control.adminEntryCount++
     if (isConfigEntry(data)) this.store.countConfigChange()
     switch (kind) {
       case BATCH_ENTRY_KIND:

@@ -106,12 +106,10 @@ class WebPeerHarness {
       const swarm = this.model.swarms.get(String(hash))
       const { seeders, leechers } = this.model.swarmCounts(String(hash))
       assert.deepEqual([a.seeders, a.leechers], [seeders, leechers], `${context}: swarm ${hash}`)
-      assert.equal(a.selectedPeerCount, Math.min(MAX_OFFER_RECIPIENTS, swarm?.browsers.size ?? 0), context)
-      for (let i = 0; i < a.selectedPeerCount; i++) {
-        const id = Number(Buffer.from(a.selectedPeerIds.subarray(i * 20 + 8, i * 20 + 20)).toString())
-        const owners = [...Array(16).keys()]
-          .map((bit) => a.ownerReplicaMasks[i]! & (1 << bit))
-          .filter((bit) => bit !== 0)
+      assert.equal(a.recipients.length, Math.min(MAX_OFFER_RECIPIENTS, swarm?.browsers.size ?? 0), context)
+      for (const { peerId, ownerMask } of a.recipients) {
+        const id = Number(peerId.slice(8))
+        const owners = [...Array(16).keys()].map((bit) => ownerMask & (1 << bit)).filter((bit) => bit !== 0)
         const expected = [...swarm!.browsers.get(String(id))!.ownerReplicas].map(
           (h) => MEMBER_IDS[Number(h[0])]!,
         )

@@ -6,7 +6,7 @@
 // In such a peer, the last 18 bytes of the peer_id replace the endpoint. The low half of its identity tag has
 // the first two bytes, and the high half has the owner bits.
 
-import { EXTENSION, PEER_DETAILS } from '../records/torrent.ts'
+import { EXTENSION } from '../records/torrent.ts'
 import {
   CHANGE_IDENTITY_TAG_OFFSET,
   COMPLETED_EVENT_FLAG,
@@ -16,11 +16,9 @@ import {
 import type { PeerSetPool } from '../table/family.ts'
 import { setOf, sizeOfPair } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
+import { BROWSER_DETAIL_OFFSET, firstOwnerBitIn, withFirstOwner } from './browser-detail.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
 import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
-
-/** A browser sends no `key`, so that word of its peer details holds the bit of its first owner replica. */
-const FIRST_OWNER_DETAIL_OFFSET = PEER_DETAILS.offsets.key
 
 export function webPeerSetOffset(e: number, seeder: boolean): number {
   return setOf(e + EXTENSION.offsets.web, seeder)
@@ -36,7 +34,7 @@ export function ownerReplicaMaskOf(family: PeerSetPool, unit: number): number {
  * closed, or if the table stores no peer details.
  */
 export function firstOwnerBitOf(family: PeerSetPool, unit: number): number {
-  return family.detailOf(unit, FIRST_OWNER_DETAIL_OFFSET) & ownerReplicaMaskOf(family, unit)
+  return firstOwnerBitIn(family.detailOf(unit, BROWSER_DETAIL_OFFSET)) & ownerReplicaMaskOf(family, unit)
 }
 
 /**
@@ -92,6 +90,8 @@ export function putWebPeer(
   const owners = known ? ownerReplicaMaskOf(family, old) & store.control.liveOwnerMask : 0
   // If the first owner is gone, one of the remaining owners succeeds it, and not the newcomer.
   const firstOwner = owners === 0 ? owner : firstOwnerBitOf(family, old) & owners || owners & -owners
+  // Another connection may be an impostor's, so it cannot change what is known about the first one.
+  const keptDetail = firstOwner === owner ? null : family.detailOf(old, BROWSER_DETAIL_OFFSET)
   const mayComplete = seeder && (unit < 0 || isUncountedSeeder(family, unit))
   if (unit < 0) {
     unit = family.insertLookupKey(set, webPeerSetOffset(e, seeder))
@@ -106,7 +106,8 @@ export function putWebPeer(
   }
   const tag = tagOf(words[at + CHANGE_IDENTITY_TAG_OFFSET]!, owners | owner)
   family.writePeer(unit, store.currentTimeBucket, tag, words, loggedDetailsOffset(words, at))
-  family.setDetail(unit, FIRST_OWNER_DETAIL_OFFSET, firstOwner)
+  const detail = keptDetail ?? family.detailOf(unit, BROWSER_DETAIL_OFFSET)
+  family.setDetail(unit, BROWSER_DETAIL_OFFSET, withFirstOwner(detail, firstOwner))
   writePasskeyDetail(family, unit, words, at)
   if (mayComplete) {
     if (other >= 0 || (words[at]! & COMPLETED_EVENT_FLAG) !== 0) onCompleted()

@@ -4,6 +4,7 @@
 import { AccountFinder } from '../accounting/account-finder.ts'
 import { hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
 import { findCredentialByNumber } from '../credentials/credentials.ts'
+import { BROWSER_DETAIL_OFFSET } from '../peers/browser-detail.ts'
 import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
 import { UNCOUNTED_MARK_OFFSET } from '../peers/uncounted-seeders.ts'
 import { peerIdPrefixOf } from '../peers/web-peers.ts'
@@ -110,7 +111,7 @@ export class SwarmPeersReader extends SwarmRowReader {
       const first = this.webPeerIdPrefixes[i]!
       const details = this.peerIdKeyAndTotals.slice(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS)
       const passkeyName = this.passkeyNameOf(details, kind === 'web' ? null : this.identityTags[i]!)
-      if (kind === 'web') details[passkeyDetailOffset(true)] = 0
+      if (kind === 'web') details[passkeyDetailOffset(true)] = details[BROWSER_DETAIL_OFFSET] = 0
       return {
         kind,
         endpointOrPeerId: kind === 'web' ? Uint8Array.of(first, first >>> 8, ...key) : key,

@@ -1,10 +1,17 @@
 // Read side of a WebSocket (WebTorrent) announce: decides whether it needs a change, and returns the counts
 // and the peers that can receive its offers. Its records are change records with the WEBSOCKET_PEER_FLAG
-// flag. An announce never refreshes such a peer. The replica that holds its socket refreshes it periodically
+// flag. An announce never refreshes such a peer. The replica that holds its socket refreshes it
 // (`encodeRefreshIfDue`), until the socket closes or the announces stop.
 
 import { encodePeerRefresh } from '../entries/refreshes.ts'
-import { ownerBitOf } from '../peers/socket-owners.ts'
+import {
+  BROWSER_DETAIL_OFFSET,
+  type ClientIpAddress,
+  encodeBrowserDetail,
+  isSameAddress,
+  withFirstOwner,
+} from '../peers/browser-detail.ts'
+import { memberOfOwnerBit, ownerBitOf } from '../peers/socket-owners.ts'
 import {
   firstOwnerBitOf,
   hasDifferentPeerIdPrefix,
@@ -21,16 +28,17 @@ import {
   CHANGE_PEER_DETAILS_OFFSET,
   isLeave,
   isSeeder,
-  type KIND_PUT_PEER,
+  KIND_PUT_PEER,
   type KIND_REMOVE_PEER,
   networkPortOf,
   WEBSOCKET_PEER_FLAG,
   word0For,
 } from '../table/change.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
-import { sizeOfSet } from '../table/peer-set.ts'
+import { sizeOfPair, sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
 import { type AnnounceDecision, Announcer } from './announce.ts'
+import { MAX_CANDIDATES, RecipientOrder } from './offer-recipients.ts'
 import { unitOfHandle } from './peer-selection.ts'
 
 /** Maximum number of peers that are selected to receive the WebRTC offers of one announce. */
@@ -51,23 +59,31 @@ export function writeWebChangeRecord(
   bytes.set(peerId, CHANGE_PEER_DETAILS_OFFSET * 4)
   bytes.set(infoHash, CHANGE_INFO_HASH_OFFSET * 4)
   words[CHANGE_IDENTITY_TAG_OFFSET] = peerId[0]! | (peerId[1]! << 8)
+  words[CHANGE.offsets.key] = 0
+}
+
+/** A browser that can receive an offer. The owner bits are those of peers/socket-owners.ts. */
+export type OfferRecipient = {
+  /** 20 bytes as Latin-1 characters. */
+  readonly peerId: string
+  /** The bits of the replicas that hold a socket of it. */
+  readonly ownerMask: number
+  /** The bit of the replica at which it connected first, or 0 if that is unknown. */
+  readonly firstOwnerBit: number
+  /** See peers/browser-detail.ts. */
+  readonly detail: number
 }
 
 export class WebAnnouncer extends Announcer {
-  /** Number of peers that the last announce selected to receive WebRTC offers. */
-  selectedPeerCount = 0
-  /** The peer_ids of the peers selected by the last announce, 20 bytes each. */
-  readonly selectedPeerIds = new Uint8Array(MAX_OFFER_RECIPIENTS * 20)
-  /**
-   * For each peer, the bit mask of the replicas that own a socket of it
-   * (tracker/swarm/peers/socket-owners.ts).
-   */
-  readonly ownerReplicaMasks = new Uint16Array(MAX_OFFER_RECIPIENTS)
-  /** For each peer, the bit of the replica at which it connected first, or 0 if that is unknown. */
-  readonly firstOwnerBits = new Uint16Array(MAX_OFFER_RECIPIENTS)
-  private readonly selectedPeerSlots = new Int32Array(MAX_OFFER_RECIPIENTS)
-  private readonly peerIdSuffixes = new Uint16Array(MAX_OFFER_RECIPIENTS * IPV6_ENDPOINT_UINT16S)
-  private readonly peerIdSuffixBytes = new Uint8Array(this.peerIdSuffixes.buffer)
+  /** The peers that the last announce selected for its offers, the best first. */
+  recipients: OfferRecipient[] = []
+  /** The number of browsers in the swarm of the last announce, with its client and without late ones. */
+  browserCount = 1
+  private readonly order = new RecipientOrder()
+  private readonly selectedPeerSlots = new Int32Array(MAX_CANDIDATES)
+  private readonly peerIdSuffixes = new Uint16Array(MAX_CANDIDATES * IPV6_ENDPOINT_UINT16S)
+  private readonly peerIdSuffixBytes = Buffer.from(this.peerIdSuffixes.buffer)
+  private readonly lookupRecord = new Int32Array(CHANGE.wordCount)
   private readonly localMember: { readonly id: number; readonly incarnation: number }
 
   /** `self` identifies the member, and the run of its process, that holds the sockets. */
@@ -82,42 +98,78 @@ export class WebAnnouncer extends Announcer {
     return ownerBitOf(this.store, this.localMember.id, this.localMember.incarnation)
   }
 
+  /**
+   * Returns the IDs of the other members whose bits are in `ownerMask`, and that still hold their sockets.
+   */
+  otherMembersOf(ownerMask: number): number[] {
+    const members: number[] = []
+    for (let rest = ownerMask; rest !== 0; rest &= rest - 1) {
+      const member = memberOfOwnerBit(this.store, rest & -rest)
+      if (member !== 0 && member !== this.localMember.id) members.push(member)
+    }
+    return members
+  }
+
+  /** Returns the word for the `key` of a browser's change record. */
+  browserDetailOf(address: ClientIpAddress, isLate: boolean): number {
+    return encodeBrowserDetail(this.store.hashing, address, isLate)
+  }
+
+  /** True if the recipient's first connection comes from this IPv4 address or IPv6 /64. */
+  isAtAddress({ detail }: OfferRecipient, address: ClientIpAddress): boolean {
+    return isSameAddress(detail, this.browserDetailOf(address, false))
+  }
+
   /** `want` must not exceed MAX_OFFER_RECIPIENTS. It never returns 'refresh'. */
   override announce(words: Int32Array, at: number, want: number): AnnounceDecision {
     return super.announce(words, at, want, 0, this.peerIdSuffixes, 0, this.selectedPeerSlots)
   }
 
   override buildResponse(words: Int32Array, at: number, want: number): boolean {
-    this.selectedPeerCount = 0
+    this.recipients = []
+    this.browserCount = 1
     return super.buildResponse(words, at, want, 0, this.peerIdSuffixes, 0, this.selectedPeerSlots)
   }
 
   /**
    * Returns an encoded timestamp refresh for the WebSocket peer in `words` if its last refresh was at least
    * `afterMs` ago, and 0 if none is due. Returns null if the table does not list the peer at this replica
-   * with the same seeder state.
+   * as the record describes it.
    */
   encodeRefreshIfDue(words: Int32Array, afterMs: number): number | null {
     const k = this.store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET)
     if (k < 0) return null
     this.locateClientInSwarm(k, words, 0)
+    if (!this.isClientStoredHere) return null
     const family = this.store.peers6
     const unit = this.clientPeerSlot
-    if (
-      unit < 0 ||
-      this.hasSeederStateChanged ||
-      (ownerReplicaMaskOf(family, unit) & this.localReplicaOwnerBit) === 0
-    )
-      return null
+    const ownBit = this.localReplicaOwnerBit
+    const setsDetail = family.hasDetails && (firstOwnerBitOf(family, unit) & ~ownBit) === 0
+    const detail = withFirstOwner(words[CHANGE.offsets.key]!, ownBit)
+    if (setsDetail && family.detailOf(unit, BROWSER_DETAIL_OFFSET) !== detail) return null
     const age = this.store.bucketsSince(family.timeBucketOf(unit))
     return age * TIME_BUCKET_MS < afterMs ? 0 : encodePeerRefresh(family, unit)
   }
 
-  /**
-   * Returns the bit mask of the replicas that hold a socket of the peer in `words`, or 0 if the peer is not
-   * stored.
-   */
-  ownerReplicaMaskOf(words: Int32Array): number {
+  /** After `locateClientInSwarm`: true if the client is stored at this replica with its seeder state. */
+  private get isClientStoredHere(): boolean {
+    return (
+      this.clientPeerSlot >= 0 &&
+      !this.hasSeederStateChanged &&
+      (ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot) & this.localReplicaOwnerBit) !== 0
+    )
+  }
+
+  /** Returns the bits of the replicas that hold a socket of a peer. Its IDs are Latin-1 strings. */
+  ownerMaskOf(infoHash: string, peerId: string): number {
+    const words = this.lookupRecord
+    writeWebChangeRecord(
+      words,
+      KIND_PUT_PEER,
+      0,
+      Buffer.from(peerId, 'latin1'),
+      Buffer.from(infoHash, 'latin1'),
+    )
     const k = this.store.findTorrentOffset(words, CHANGE_INFO_HASH_OFFSET)
     if (k < 0) return 0
     this.locateClientInSwarm(k, words, 0)
@@ -140,12 +192,7 @@ export class WebAnnouncer extends Announcer {
     want: number,
   ): AnnounceDecision {
     this.locateClientInSwarm(k, words, at)
-    if (
-      this.clientPeerSlot < 0 ||
-      this.hasSeederStateChanged ||
-      (ownerReplicaMaskOf(this.store.peers6, this.clientPeerSlot) & this.localReplicaOwnerBit) === 0
-    )
-      return 'needs commit'
+    if (!this.isClientStoredHere) return 'needs commit'
     this.writeResponseCountsAndPeers(k, words, at, want)
     return 'no update'
   }
@@ -161,10 +208,12 @@ export class WebAnnouncer extends Announcer {
     want: number,
   ): void {
     this.readSwarmCounts(k)
-    this.selectedPeerCount = 0
+    this.recipients = []
     const e = this.store.extensionOffsetOf(k)
-    if (want <= 0 || e < 0 || isLeave(words[at]!)) return
     const { peers6, extensionRecords } = this.store
+    const storedCount = e < 0 ? 0 : sizeOfPair(extensionRecords, e + EXTENSION.offsets.web)
+    this.browserCount = storedCount + (this.clientPeerSlot < 0 ? 1 : 0)
+    if (want <= 0 || e < 0 || isLeave(words[at]!)) return
     const w = this.selector
     w.isClientSeeder = isSeeder(words[at]!)
     w.hidesPrivateIps = false
@@ -174,25 +223,33 @@ export class WebAnnouncer extends Announcer {
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0
     const leechers = sizeOfSet(extensionRecords, webPeerSetOffset(e, false))
-    const limit = w.isClientSeeder ? Math.min(want, leechers) : want
+    const limit = w.isClientSeeder ? Math.min(MAX_CANDIDATES, leechers) : MAX_CANDIDATES
     if (limit === 0) return
-    const end = w.writeRandomPeers(
-      peers6,
-      extensionRecords,
-      e + EXTENSION.offsets.web,
-      limit,
-      this.peerIdSuffixes,
-      0,
+    w.writeRandomPeers(peers6, extensionRecords, e + EXTENSION.offsets.web, limit, this.peerIdSuffixes, 0)
+    const { order, selectedPeerSlots } = this
+    order.begin(words[at + CHANGE.offsets.key]!)
+    for (let i = 0; i < w.selectedSlotCount; i++)
+      order.add(i, peers6.detailOf(unitOfHandle(selectedPeerSlots[i]!), BROWSER_DETAIL_OFFSET))
+    this.browserCount -= order.lateCount
+    this.recipients = order.take(want, w).map((i) => this.recipientAt(i))
+  }
+
+  /** Describes the peer with this position among those that the selector has written. */
+  private recipientAt(position: number): OfferRecipient {
+    const { peers6 } = this.store
+    const unit = unitOfHandle(this.selectedPeerSlots[position]!)
+    const prefix = peerIdPrefixOf(peers6, unit)
+    const suffixBytes = 2 * IPV6_ENDPOINT_UINT16S
+    const suffix = this.peerIdSuffixBytes.toString(
+      'latin1',
+      position * suffixBytes,
+      (position + 1) * suffixBytes,
     )
-    this.selectedPeerCount = Math.floor(end / IPV6_ENDPOINT_UINT16S)
-    for (let i = 0; i < this.selectedPeerCount; i++) {
-      const unit = unitOfHandle(this.selectedPeerSlots[i]!)
-      const first = peerIdPrefixOf(peers6, unit)
-      this.selectedPeerIds[i * 20] = first
-      this.selectedPeerIds[i * 20 + 1] = first >>> 8
-      this.selectedPeerIds.set(this.peerIdSuffixBytes.subarray(i * 18, i * 18 + 18), i * 20 + 2)
-      this.ownerReplicaMasks[i] = ownerReplicaMaskOf(peers6, unit)
-      this.firstOwnerBits[i] = firstOwnerBitOf(peers6, unit)
+    return {
+      peerId: String.fromCharCode(prefix & 0xff, prefix >>> 8) + suffix,
+      ownerMask: ownerReplicaMaskOf(peers6, unit),
+      firstOwnerBit: firstOwnerBitOf(peers6, unit),
+      detail: peers6.detailOf(unit, BROWSER_DETAIL_OFFSET),
     }
   }
 }

@@ -50,6 +50,8 @@ export const CONFIGURATION = defineRecord({
   denyListRevision: uint32,
   /** The version of the configuration that shard 0 has, or that this shard has copied. 0 without shards. */
   configVersion: int32,
+  /** The number of applied entries other than batches. Only those can change who is admitted. */
+  adminEntryCount: int32,
   configEpoch: int32,
 })
 

@@ -85,7 +85,9 @@ export const FAULT_RULES: readonly Rule[] = [
     async *check(cell) {
       yield (deployment) => deployment.restartWith('--interval-min=1h')
       const client = await cell.connect({ peerId: peerIdOf('-TR4060-') })
-      assertInterval(cell, await client.succeeds('committed', { event: 'started' }), 1800)
+      const response = await client.succeeds('committed', { event: 'started' })
+      assertInterval(cell, response, 1800)
+      assert.ok(response.interval >= 120)
     },
   },
   {

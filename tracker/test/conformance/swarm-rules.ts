@@ -28,10 +28,10 @@ export function assertInterval(cell: Cell, { interval }: Success, seconds: numbe
   if (
     cell.differs(
       cell.name === 'WebSocket',
-      'A browser always gets 120 s, because it meets peers only by announcing.',
+      'A browser gets at most 120 s, and less in a small swarm, because it meets peers only by announcing.',
     )
   )
-    assert.equal(interval, 120)
+    assert.ok(interval >= 10 && interval <= 120, `interval ${interval}`)
   else assert.ok(interval >= 0.9 * seconds && interval <= seconds, `interval ${interval}, not ${seconds}`)
 }
 

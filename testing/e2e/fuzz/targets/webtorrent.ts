@@ -5,13 +5,10 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
 import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/fixtures/local-replica.ts'
 import { createWebCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
-import {
-  type Client,
-  PeerRegistry,
-  type WebPeer,
-} from '@skep/tracker/frontend/ws/connection/peer-registry.ts'
+import { type Client, PeerRegistry, type WebPeer } from '@skep/tracker/frontend/ws/peers/registry.ts'
+import { SignalRelay } from '@skep/tracker/frontend/ws/signals/relay.ts'
 import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'
-import { mutateBytes, mutateText } from './mutate.ts'
+import { mutateText } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
 const MAX_MESSAGE_LENGTH = 4000
@@ -71,7 +68,7 @@ export function webTorrentTarget(): FuzzTarget {
     requestTimeoutMs: 1000,
     maxAwaitingLeader: 8,
     localMember: { id: MEMBER_ID, incarnation: 1 },
-    sendToReplica: () => {},
+    relay: new SignalRelay(() => {}),
     seed: 1,
   })
   const clients = Array.from({ length: 8 }, () => new FakeClient())
@@ -80,15 +77,12 @@ export function webTorrentTarget(): FuzzTarget {
     const client = clients[random.below(clients.length)]!
     nowMs += 10
     if (random.below(8) === 0) {
-      const bytes = mutateBytes(
-        random,
-        Buffer.from(`${'h'.repeat(19)}1${numberedPeerId(1)}${numberedPeerId(2)}{}`, 'latin1'),
-        200,
-      )
-      keep(bytes)
-      // Other replicas are trusted to send valid JSON, so skip inputs with a mutated payload.
-      if (bytes.length <= 60 || Buffer.from(bytes.subarray(60)).toString() === '{}')
-        tracker.handleRelayedSignal(bytes)
+      const type = random.pick(['offer', 'answer'])
+      const fields = JSON.stringify([type, `${'h'.repeat(19)}1`, numberedPeerId(1), numberedPeerId(2), 'id'])
+      // Other replicas are trusted to send valid JSON for the browser, so only the fields are mutated.
+      const body = `${mutateText(random, fields, 200).replaceAll('\n', '')}\n{}\n`
+      keep(body)
+      tracker.signals.receiveRelayed(body, 2, nowMs)
     } else {
       const text =
         random.below(3) === 0
@@ -100,7 +94,6 @@ export function webTorrentTarget(): FuzzTarget {
     if (random.below(64) === 0) tracker.onClientClosed(client)
     if (random.below(16) !== 0) return
     tracker.runPeriodicChecks(nowMs)
-    tracker.refreshPeers(nowMs)
     tracker.pendingChanges.publishToReplicaThread(servingState)
     replica.applyQueuedChanges()
     tracker.respondAfterCommits(nowMs)

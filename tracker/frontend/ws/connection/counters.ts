@@ -16,12 +16,20 @@ export const WEB_COUNTERS = {
   forwarded: 'Messages passed to the shard that owns their torrent',
   offers: 'WebRTC offers received',
   answers: 'WebRTC answers received',
-  deliveredLocally: 'Offers and answers delivered to a browser on this replica',
   relayed: 'Offers and answers forwarded to another replica',
   relaysReceived: 'Offers and answers received from another replica',
-  undelivered: 'Offers and answers that could not be delivered',
+  offersDelivered: 'Offers sent to a browser',
+  offersIgnored: 'Offers that were malformed, or beyond `numwant` or the limit per announce',
+  offersRejected: 'Offers whose announce failed',
+  offersOverBudget: 'Offers dropped because too many waited for a commit',
+  offersWithoutRecipient: 'Offers for which the swarm had no other browser, or only seeders for a seeder',
+  offersCrossing: 'Offers held back because an offer from their recipient was in flight',
+  offersUnreachable: 'Offers whose recipient had left, did not read, or was on an unreachable replica',
+  offersLostInRelay: 'Offers that the link to another replica dropped',
+  answersDelivered: 'Answers sent to a browser',
+  answersUndelivered: 'Answers that could not be delivered',
   expired: 'Browser peers removed because they stopped announcing on an open WebSocket',
-  restored: 'Browser peers stored again because they were missing from the table',
+  restored: 'Browser peers stored again because their entry in the table was missing or out of date',
 } as const
 
 type WebCounter = keyof typeof WEB_COUNTERS

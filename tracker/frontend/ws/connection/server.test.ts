@@ -7,11 +7,9 @@ import { type AddressInfo, connect } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { clientAddressFromBytes } from '@skep/wire/net/client-address.ts'
 import { WebSocket } from 'ws'
+import type { Client } from '../peers/registry.ts'
 import { createWebCounts } from './counters.ts'
-import type { Client } from './peer-registry.ts'
 import { WebSockets } from './server.ts'
-
-const ZERO_TRAFFIC_LEECHER_STATE = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
 
 class Fixture {
   nowMs = 0
@@ -121,16 +119,7 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   const w = new Fixture()
   await w.listen(t)
   const [alive, dead] = [await w.connectClient(), await w.connectClient({ autoPong: false })]
-  for (const client of w.clients)
-    client.announcedPeers.add({
-      infoHashAndPeerId: '',
-      creatorAddressKey: '',
-      connections: [],
-      lastAnnouncingClient: client,
-      announcedState: ZERO_TRAFFIC_LEECHER_STATE,
-      announcedAtMs: 0,
-      recentSignalSenders: [],
-    })
+  for (const client of w.clients) client.hasRemotePeers = true
   const pinged = once(alive, 'ping')
   w.advanceSeconds(31)
   await pinged
@@ -140,7 +129,7 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   w.advanceSeconds(31)
   await w.waitUntil(() => w.closedCount === 1)
   assert.deepEqual([w.sockets.size, w.counts.closedIdle, alive.readyState], [1, 1, alive.OPEN])
-  w.clients[0]!.announcedPeers.clear()
+  w.clients[0]!.hasRemotePeers = false
   w.advanceSeconds(61)
   await w.waitUntil(() => w.closedCount === 2)
   assert.equal(w.counts.closedIdle, 2)

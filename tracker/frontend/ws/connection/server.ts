@@ -1,16 +1,18 @@
 // WebSocket server (RFC 6455) for the sockets that the HTTP front end hands over. It completes the handshake
 // and enforces per-client limits on message rate, unread output and idle time. Messages share the port's
 // per-iteration work budget with other requests. Compression is disabled, because it costs a window of memory
-// per client.
+// per client. A client is checked only when one of its timeouts is due, so an idle one costs only its pings.
 
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { type RawData, type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
+import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
 import { fitsBufferLimit } from '../../http/scheduling.ts'
 import type { WebSocketWorkBudget } from '../../http/websocket-upgrade.ts'
+import type { Client, WebPeer } from '../peers/registry.ts'
 import type { WebCounts } from './counters.ts'
-import type { Client, ClientIpAddress, WebPeer } from './peer-registry.ts'
+import { DueQueue } from './due-queue.ts'
 
 /**
  * Maximum number of outgoing bytes that are buffered for a client that is not reading. Further messages to it
@@ -22,7 +24,8 @@ const MAX_TOTAL_UNSENT_BYTES = 64 * 1024 * 1024
 /** A client that reads nothing for this long is disconnected, in milliseconds. */
 const SLOW_READER_TIMEOUT_MS = 30_000
 /**
- * Interval between pings, in milliseconds. A client that has not responded by the next one is disconnected.
+ * A client that has been silent for this long gets a ping, and is disconnected if it stays silent for as long
+ * again. In milliseconds.
  */
 const PING_INTERVAL_MS = 30_000
 /**
@@ -80,14 +83,31 @@ export type WebSocketsOptions = {
   readonly onClientClosed: (client: Client) => void
 }
 
-/** Bytes of output and of unprocessed input that are buffered for all WebSocket clients together. */
-type BufferTotals = { clientCount: number; unsentOutputBytes: number; queuedInputBytes: number }
+/** What all WebSocket clients share. */
+class ClientGroup {
+  readonly clients = new Set<WebSocketClient>()
+  /** The clients that have sent a message since the last periodic check. */
+  readonly recentSenders = new Set<WebSocketClient>()
+  readonly dueChecks = new DueQueue<WebSocketClient>()
+  /** Bytes of output and of unprocessed input that are buffered for all clients together. */
+  unsentOutputBytes = 0
+  queuedInputBytes = 0
+  lastCheckedMs = 0
+
+  /** Tells all clients if this process has stalled. */
+  detectStall(nowMs: number): void {
+    const stalledAtMs = this.lastCheckedMs
+    if (nowMs - stalledAtMs <= MIN_STALL_MS) return
+    this.lastCheckedMs = nowMs
+    for (const client of this.clients) client.onStall(stalledAtMs, nowMs)
+  }
+}
 
 export class WebSockets {
   private readonly options: WebSocketsOptions
   private readonly server: WebSocketServer
-  private readonly clients = new Set<WebSocketClient>()
-  private readonly bufferTotals: BufferTotals = { clientCount: 0, unsentOutputBytes: 0, queuedInputBytes: 0 }
+  private readonly group = new ClientGroup()
+  private readonly clients = this.group.clients
   private stopping = false
 
   constructor(options: WebSocketsOptions) {
@@ -132,7 +152,9 @@ export class WebSockets {
   ): void {
     const { counts, now } = this.options
     counts.sockets++
-    const client = new WebSocketClient(webSocket, this.options, share, this.bufferTotals, now())
+    // A stall before the handshake has delayed no message of this client.
+    this.group.detectStall(now())
+    const client = new WebSocketClient(webSocket, this.options, share, this.group, now())
     if (passkey !== null) {
       client.passkey = passkey
       client.credential = new PresentedCredential()
@@ -152,7 +174,15 @@ export class WebSockets {
 
   /** Sends pings, enforces timeouts and resets the message rate limits. Call several times per second. */
   runPeriodicChecks(nowMs: number): void {
-    for (const client of this.clients) client.runPeriodicChecks(nowMs)
+    const { group } = this
+    group.detectStall(nowMs)
+    group.lastCheckedMs = nowMs
+    // Checking on arrival instead would close a client whose message merely comes in two segments.
+    if (group.queuedInputBytes > MAX_TOTAL_QUEUED_INPUT_BYTES)
+      for (const client of this.clients) client.enforceInputLimit()
+    for (const client of group.recentSenders) client.resetMessageCount()
+    group.recentSenders.clear()
+    for (const client of group.dueChecks.takeDue(nowMs)) client.checkTimeouts(nowMs)
   }
 
   /**
@@ -182,7 +212,7 @@ class WebSocketClient implements Client {
   private readonly options: WebSocketsOptions
   readonly from: ClientIpAddress
   private readonly workBudget: WebSocketWorkBudget
-  private readonly allClientsBufferTotals: BufferTotals
+  private readonly group: ClientGroup
   /** Received messages that wait until the client's address has work budget again. */
   private queuedInputMessages: { readonly data: Buffer; readonly arrivedAtMs: number }[] = []
   /** Bytes of those messages, and of received data that is not a complete message yet. */
@@ -192,7 +222,6 @@ class WebSocketClient implements Client {
    * a fragment keeps the whole buffer in which it arrived.
    */
   private controlFrameBytes = 0
-  private lastCheckedMs: number
   /**
    * Start of a stall of this process whose buffered messages are still being read, or Infinity. They end with
    * the pong that carries `stallPingPayload`.
@@ -206,7 +235,7 @@ class WebSocketClient implements Client {
   private lastReceivedMs: number
   /** When the last message arrived. Pongs do not count, because browsers send them automatically. */
   private lastMessageMs: number
-  private lastPingMs: number
+  private lastPingMs = Number.NEGATIVE_INFINITY
   private messagesThisTick = 0
   /** Total number of bytes sent to the client. */
   private totalSentBytes = 0
@@ -217,16 +246,16 @@ class WebSocketClient implements Client {
     webSocket: WebSocket,
     options: WebSocketsOptions,
     share: WebSocketWorkBudget,
-    totals: BufferTotals,
+    group: ClientGroup,
     nowMs: number,
   ) {
     this.webSocket = webSocket
     this.options = options
     this.from = share.clientAddress
     this.workBudget = share
-    this.allClientsBufferTotals = totals
-    totals.clientCount++
-    this.lastReceivedMs = this.lastMessageMs = this.lastPingMs = this.lastCheckedMs = nowMs
+    this.group = group
+    this.lastReceivedMs = this.lastMessageMs = nowMs
+    group.dueChecks.add(this, nowMs + PING_INTERVAL_MS)
     webSocket.on('message', (data: RawData) => this.onMessage(data))
     webSocket.on('ping', (payload) => (this.controlFrameBytes += frameBytesOf(payload)))
     webSocket.on('pong', (payload) => {
@@ -246,8 +275,10 @@ class WebSocketClient implements Client {
   private onMessage(data: RawData): void {
     if (this.isTerminating) return
     this.lastReceivedMs = this.lastMessageMs = this.options.now()
-    this.detectStall(this.lastReceivedMs)
-    this.messagesThisTick++
+    this.group.detectStall(this.lastReceivedMs)
+    if (this.messagesThisTick++ === 0) this.group.recentSenders.add(this)
+    // A client that sends messages but no pongs must not stay marked after a stall.
+    if (this.lastReceivedMs - this.lastPingMs > PING_INTERVAL_MS) this.stalledAtMs = Number.POSITIVE_INFINITY
     const arrivedAtMs = Math.min(this.lastReceivedMs, this.stalledAtMs)
     this.queuedInputMessages.push({ data: data as Buffer, arrivedAtMs })
     const parsedBytes = frameBytesOf(data as Buffer) + this.controlFrameBytes
@@ -257,9 +288,9 @@ class WebSocketClient implements Client {
     else this.enforceInputLimit()
   }
 
-  private enforceInputLimit(): void {
-    const { queuedInputBytes, clientCount } = this.allClientsBufferTotals
-    if (fitsBufferLimit(this.queuedInputBytes, queuedInputBytes, MAX_TOTAL_QUEUED_INPUT_BYTES, clientCount))
+  enforceInputLimit(): void {
+    const { queuedInputBytes, clients } = this.group
+    if (fitsBufferLimit(this.queuedInputBytes, queuedInputBytes, MAX_TOTAL_QUEUED_INPUT_BYTES, clients.size))
       return
     this.options.counts.closedProtocolError++
     this.terminate()
@@ -268,14 +299,13 @@ class WebSocketClient implements Client {
   private countQueuedInput(bytes: number): void {
     if (this.isClosed || this.isTerminating) return
     this.queuedInputBytes += bytes
-    this.allClientsBufferTotals.queuedInputBytes += bytes
+    this.group.queuedInputBytes += bytes
   }
 
   /** Sends a ping after a stall of this process. The client's pong follows all messages from the stall. */
-  private detectStall(nowMs: number): void {
-    if (nowMs - this.lastCheckedMs <= MIN_STALL_MS) return
-    this.stalledAtMs = Math.min(this.stalledAtMs, this.lastCheckedMs)
-    this.lastCheckedMs = this.lastPingMs = nowMs
+  onStall(stalledAtMs: number, nowMs: number): void {
+    this.stalledAtMs = Math.min(this.stalledAtMs, stalledAtMs)
+    this.lastPingMs = nowMs
     this.stallPingPayload = String(Math.round(nowMs))
     this.webSocket.ping(this.stallPingPayload)
   }
@@ -316,54 +346,48 @@ class WebSocketClient implements Client {
 
   send(text: string): boolean {
     if (this.isClosed || this.isTerminating || this.unsentBytes > MAX_UNSENT_BYTES_PER_CLIENT) return false
-    const { unsentOutputBytes, clientCount } = this.allClientsBufferTotals
-    if (!fitsBufferLimit(this.unsentBytes, unsentOutputBytes, MAX_TOTAL_UNSENT_BYTES, clientCount)) {
+    const { unsentOutputBytes, clients } = this.group
+    if (!fitsBufferLimit(this.unsentBytes, unsentOutputBytes, MAX_TOTAL_UNSENT_BYTES, clients.size)) {
       this.closeSlowReader()
       return false
     }
     const bytes = text.length
     if (this.unsentBytes === 0) this.lastSendProgressMs = this.options.now()
     this.unsentBytes += bytes
-    this.allClientsBufferTotals.unsentOutputBytes += bytes
+    this.group.unsentOutputBytes += bytes
     this.totalSentBytes += bytes
     this.webSocket.send(text, () => {
       if (this.isClosed) return
       this.unsentBytes -= bytes
-      this.allClientsBufferTotals.unsentOutputBytes -= bytes
+      this.group.unsentOutputBytes -= bytes
       this.lastSendProgressMs = this.options.now()
     })
     return true
   }
 
-  runPeriodicChecks(nowMs: number): void {
-    // Checking on arrival instead would close a client whose message merely comes in two segments.
-    if (!this.isTerminating) this.enforceInputLimit()
-    if (this.isTerminating) return
-    this.detectStall(nowMs)
-    this.lastCheckedMs = nowMs
+  resetMessageCount(): void {
     this.messagesThisTick = 0
     this.pauseOrResumeReading()
-    const { counts } = this.options
-    if (this.unsentBytes > 0 && nowMs - this.lastSendProgressMs > SLOW_READER_TIMEOUT_MS)
-      this.closeSlowReader()
-    else if (
-      this.announcedPeers.size === 0 &&
-      !this.hasRemotePeers &&
-      nowMs - this.lastMessageMs > IDLE_TIMEOUT_MS
-    ) {
-      counts.closedIdle++
-      this.terminate()
-    } else if (nowMs - this.lastPingMs > PING_INTERVAL_MS) {
-      if (this.lastReceivedMs < this.lastPingMs) {
-        counts.closedIdle++
-        this.terminate()
-        return
-      }
+  }
+
+  /** Sends a ping or closes the connection if it is time to, and schedules the next check. */
+  checkTimeouts(nowMs: number): void {
+    if (this.isTerminating) return
+    if (this.unsentBytes > 0 && nowMs - this.lastSendProgressMs >= SLOW_READER_TIMEOUT_MS)
+      return void this.closeSlowReader()
+    const isUnused = this.announcedPeers.size === 0 && !this.hasRemotePeers
+    const isPingDue = nowMs - Math.max(this.lastReceivedMs, this.lastPingMs) >= PING_INTERVAL_MS
+    const hasMissedPing = isPingDue && this.lastReceivedMs < this.lastPingMs
+    if (hasMissedPing || (isUnused && nowMs - this.lastMessageMs >= IDLE_TIMEOUT_MS)) {
+      this.options.counts.closedIdle++
+      return void this.terminate()
+    }
+    if (isPingDue) {
       this.lastPingMs = nowMs
-      // A client that sends messages but no pongs must not stay marked after a stall.
       this.stalledAtMs = Number.POSITIVE_INFINITY
       this.webSocket.ping()
     }
+    this.group.dueChecks.add(this, Math.max(this.lastReceivedMs, this.lastPingMs) + PING_INTERVAL_MS)
   }
 
   private closeSlowReader(): void {
@@ -375,8 +399,8 @@ class WebSocketClient implements Client {
   onClosed(): void {
     this.countQueuedInput(-this.queuedInputBytes)
     this.isClosed = true
-    this.allClientsBufferTotals.clientCount--
-    this.allClientsBufferTotals.unsentOutputBytes -= this.unsentBytes
+    this.group.dueChecks.delete(this)
+    this.group.unsentOutputBytes -= this.unsentBytes
     this.unsentBytes = 0
     this.queuedInputMessages = []
   }

@@ -2,9 +2,13 @@
 // committed.
 
 import type { Offer, WebRequest } from '@skep/wire/tracker/web-tracker.ts'
+import type { WebCounts } from '../connection/counters.ts'
 
 /** Maximum total length of waiting SDP text, in characters. */
 const MAX_WAITING_SDP_CHARACTERS = 32 * 1024 * 1024
+
+export type Announce = Extract<WebRequest, { kind: 'announce' }>
+export type Answer = Extract<WebRequest, { kind: 'answer' }>
 
 export const NO_OFFERS: readonly Offer[] = []
 
@@ -14,6 +18,12 @@ export function offersOf(request: WebRequest): readonly Offer[] {
     : request.kind === 'answer'
       ? [request.offer]
       : NO_OFFERS
+}
+
+/** Counts the offers or the answer of a request that has failed. */
+export function countRejectedSignals(counts: WebCounts, request: WebRequest): void {
+  if (request.kind === 'announce') counts.offersRejected += request.offers.length
+  else if (request.kind === 'answer') counts.answersUndelivered++
 }
 
 function totalSdpLength(offers: readonly Offer[]): number {

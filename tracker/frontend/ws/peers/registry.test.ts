@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
-import { type Client, PeerRegistry } from './peer-registry.ts'
+import { type Client, PeerRegistry } from './registry.ts'
 
 test('one address gets a quarter of the peers, and ten addresses do not lock out another', () => {
   const registry = new PeerRegistry()

@@ -2,11 +2,15 @@
 // knows the others' peer IDs, so it must resist impersonation. The first connection of a peer is never
 // evicted, and receives the offers until it closes or misses a ping. All connections receive answers.
 
-import type { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
+import { NO_CREDENTIAL, type PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
+import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
 import { type AddressKey, addressKeyOf } from '../../http/scheduling.ts'
+import { DueQueue } from '../connection/due-queue.ts'
+import { Handshakes } from '../signals/handshakes.ts'
+import { PeerActivity } from './activity.ts'
 
-/** Maximum number of peers per replica. Each takes about 300 bytes. */
+/** Maximum number of peers per replica. Each takes about 600 bytes. */
 export const MAX_PEERS_PER_REPLICA = 262_144
 /** An IPv4 address or IPv6 /64 can create this many peers until the registry is full. */
 const MIN_PEERS_PER_ADDRESS = 64
@@ -14,16 +18,6 @@ const MIN_PEERS_PER_ADDRESS = 64
 export const MAX_TORRENTS_PER_CLIENT = 1024
 /** Maximum number of connections per peer. */
 const MAX_CONNECTIONS_PER_PEER = 4
-/** Maximum number of recent senders of WebRTC offers and answers that are remembered per peer. */
-const MAX_RECENT_SIGNAL_SENDERS = 32
-/**
- * How long the sender of a WebRTC offer or answer is remembered, in milliseconds. Clients abandon an offer
- * after 50 s.
- */
-const SIGNAL_SENDER_TTL_MS = 50_000
-
-/** A client address as words in network order. IPv4 uses one word. */
-export type ClientIpAddress = { readonly v6: boolean; readonly words: Int32Array }
 
 /** One WebSocket connection. */
 export interface Client {
@@ -38,6 +32,10 @@ export interface Client {
   hasRemotePeers?: boolean
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
+}
+
+export function hasPasskey(client: Client | undefined): boolean {
+  return client !== undefined && client.credential.kind !== NO_CREDENTIAL
 }
 
 /** The state from a peer's most recent announce. */
@@ -66,43 +64,19 @@ export type WebPeer = {
   /** The peer's connection that announced most recently. */
   lastAnnouncingClient: Client
   announcedState: AnnouncedState
-  /** When the peer last announced, even if that announce failed. */
-  announcedAtMs: number
-  /** The peer_ids from which it recently received an offer or answer, newest last. */
-  recentSignalSenders: { readonly from: string; readonly atMs: number; viaMember: number }[]
-}
-
-/** Records that the peer received an offer or answer from `from`. `viaMember` relayed it, or is 0. */
-export function recordWebRtcSignalFrom(peer: WebPeer, from: string, nowMs: number, viaMember: number): void {
-  peer.recentSignalSenders = peer.recentSignalSenders
-    .slice(1 - MAX_RECENT_SIGNAL_SENDERS)
-    .filter(({ atMs }) => nowMs - atMs < SIGNAL_SENDER_TTL_MS)
-  peer.recentSignalSenders.push({ from, atMs: nowMs, viaMember })
-}
-
-/** Returns the member that relayed an offer from `from` which the peer has not answered yet, or 0. */
-export function takeMemberOfOffer(peer: WebPeer | undefined, from: string): number {
-  const signal = peer?.recentSignalSenders.findLast((each) => each.from === from && each.viaMember !== 0)
-  if (signal === undefined) return 0
-  const { viaMember } = signal
-  signal.viaMember = 0
-  return viaMember
-}
-
-/**
- * True if the peer recently received a WebRTC offer or answer from the peer_id `from`. It must then not send
- * an offer back, because each side would discard a different one of the two connections as a duplicate.
- */
-export function hasRecentSignalFrom(peer: WebPeer, from: string, nowMs: number): boolean {
-  return peer.recentSignalSenders.some(
-    (item) => item.from === from && nowMs - item.atMs < SIGNAL_SENDER_TTL_MS,
-  )
+  readonly activity: PeerActivity
+  /** True if the peer was late at its last check. The table gets this value. */
+  isLate: boolean
+  /** True if the peer was the only browser in its swarm at its last announce. */
+  wasAlone: boolean
+  readonly handshakes: Handshakes
 }
 
 export class PeerRegistry {
   private readonly peersByKey = new Map<string, WebPeer>()
   private readonly peerCountsByAddress = new Map<AddressKey, number>()
-  private roundRobinIterator: Iterator<WebPeer> = this.peersByKey.values()
+  /** The next check of each peer (upkeep.ts). */
+  readonly dueChecks = new DueQueue<WebPeer>()
 
   get size(): number {
     return this.peersByKey.size
@@ -137,8 +111,10 @@ export class PeerRegistry {
         connections: [],
         lastAnnouncingClient: client,
         announcedState,
-        announcedAtMs: nowMs,
-        recentSignalSenders: [],
+        activity: new PeerActivity(nowMs),
+        isLate: false,
+        wasAlone: false,
+        handshakes: new Handshakes(),
       }
       this.peersByKey.set(infoHashAndPeerId, peer)
     }
@@ -168,8 +144,10 @@ export class PeerRegistry {
 
   /** Deletes a peer and frees its place in its creator's limit. Returns false if there is no such peer. */
   private deleteByKey(key: string): boolean {
-    const address = this.peersByKey.get(key)?.creatorAddressKey
-    if (address === undefined) return false
+    const peer = this.peersByKey.get(key)
+    if (peer === undefined) return false
+    this.dueChecks.delete(peer)
+    const address = peer.creatorAddressKey
     const remaining = this.peerCountsByAddress.get(address)! - 1
     if (remaining === 0) this.peerCountsByAddress.delete(address)
     else this.peerCountsByAddress.set(address, remaining)
@@ -180,17 +158,5 @@ export class PeerRegistry {
   removePeer(peer: WebPeer): void {
     for (const client of peer.connections) client.announcedPeers.delete(peer)
     this.deleteByKey(peer.infoHashAndPeerId)
-  }
-
-  /** Yields the next `count` peers in round-robin order, or fewer at the end of a round. */
-  *nextPeersRoundRobin(count: number): Generator<WebPeer> {
-    for (let i = 0; i < count; i++) {
-      const { value, done } = this.roundRobinIterator.next()
-      if (done === true) {
-        this.roundRobinIterator = this.peersByKey.values()
-        return
-      }
-      yield value
-    }
   }
 }

@@ -1,0 +1,148 @@
+// Tests which peers get an announce's offers, and the way of offers and answers between replicas.
+
+import assert from 'node:assert/strict'
+import { type TestContext, test } from 'node:test'
+import { REFUSED } from '../../../threads/outcome.ts'
+import {
+  addressOf,
+  answerTo,
+  FakeClient,
+  Fixture,
+  INFO_HASH,
+  idOf,
+  OTHER_MEMBER_ID,
+  offers,
+} from '../fixtures/tracker.ts'
+import { decodeRelayBody } from './relay.ts'
+
+const FIVE_OFFERS = offers('1', '2', '3', '4', '5')
+
+function replicaOfCluster(t: TestContext): Fixture {
+  const w = new Fixture(t, { storesPeerDetails: true })
+  w.relay.setReachableMembers([OTHER_MEMBER_ID])
+  return w
+}
+
+function takeRelayed(w: Fixture) {
+  return w.relayedMessages.splice(0).flatMap(({ body }) => decodeRelayBody(body))
+}
+
+function receiveOffer(w: Fixture, from: string, to: string): void {
+  const fields = JSON.stringify(['offer', INFO_HASH, idOf(from), idOf(to), 'id'])
+  const message = JSON.stringify({ offer: { sdp: 'é' }, peer_id: idOf(from), offer_id: 'id' })
+  w.tracker.signals.receiveRelayed(`${fields}\n${message}\n`, OTHER_MEMBER_ID, w.nowMs)
+}
+
+test('holds back an offer only while one from its recipient may still become a connection', (t) => {
+  const w = new Fixture(t)
+  const [ann, bob] = [new FakeClient(), new FakeClient()]
+  const reachesBob = (): boolean => {
+    w.announce(ann, 'ann', offers('back'))
+    return bob.takeReceived().some(({ offer }) => offer !== undefined)
+  }
+  w.announce(ann, 'ann')
+  w.announce(bob, 'bob', offers('1'))
+  const [offer] = ann.takeReceived()
+  w.advanceSeconds(5)
+  assert.equal(reachesBob(), false, 'ann is gathering candidates')
+  w.announce(ann, 'ann', answerTo(offer!))
+  w.advanceSeconds(3)
+  assert.equal(reachesBob(), false, 'they are connecting')
+  w.advanceSeconds(1)
+  assert.deepEqual([reachesBob(), reachesBob(), w.counts.offersCrossing], [true, true, 2])
+  w.advanceSeconds(8)
+  w.announce(bob, 'bob', offers('2'))
+  assert.equal(ann.takeReceived().length, 1, 'bob has ignored the offers')
+})
+
+test('of two offers that cross between replicas, exactly one is delivered', (t) => {
+  const deliveredCounts = [
+    ['ann', 'bob'],
+    ['bob', 'ann'],
+  ].map(([local, remote]) => {
+    const w = replicaOfCluster(t)
+    const client = new FakeClient()
+    w.addRemotePeer(remote!)
+    w.announce(client, local!, offers('1'))
+    receiveOffer(w, remote!, local!)
+    return client.takeReceived().length
+  })
+  assert.deepEqual(deliveredCounts, [0, 1])
+})
+
+test("an offer uses the recipient's socket on its own replica only if that has the first one's address", (t) => {
+  const deliver = (address: string, isFirstReachable = true) => {
+    const w = replicaOfCluster(t)
+    const second = new FakeClient(address)
+    w.addRemotePeer('far', { from: addressOf('9.9.9.9') })
+    w.announce(second, 'far')
+    if (!isFirstReachable) w.relay.setReachableMembers([])
+    w.announce(new FakeClient(), 'bob', offers('1'))
+    return { relayed: takeRelayed(w).length, local: second.takeReceived().length }
+  }
+  assert.deepEqual(deliver('9.9.9.9'), { relayed: 0, local: 1 })
+  assert.deepEqual(deliver('6.6.6.6'), { relayed: 1, local: 0 })
+  assert.deepEqual(deliver('6.6.6.6', false), { relayed: 0, local: 1 })
+})
+
+test('an answer returns only the way of its offer, even if the table does not know its recipient', (t) => {
+  const w = replicaOfCluster(t)
+  const [ann, otherSocketOfFar] = [new FakeClient(), new FakeClient()]
+  w.announce(ann, 'ann')
+  w.announce(otherSocketOfFar, 'far')
+  receiveOffer(w, 'far', 'ann')
+  const [offer] = ann.takeReceived()
+  assert.equal(offer!.offer!.sdp, 'é')
+  w.announce(ann, 'ann', answerTo(offer!))
+  assert.deepEqual([takeRelayed(w).map(({ to }) => to), otherSocketOfFar.received], [[idOf('far')], []])
+})
+
+test('half of the offers go to 10 neighbors among 310 peers, those at the same address first', (t) => {
+  const w = replicaOfCluster(t)
+  for (let i = 0; i < 300; i++) w.addRemotePeer(`far${i}`, { from: addressOf(`9.${i >> 8}.${i & 255}.9`) })
+  for (let i = 0; i < 9; i++) w.addRemotePeer(`net${i}`, { from: addressOf(`8.1.1.${10 + i}`) })
+  w.addRemotePeer('own', { from: addressOf('8.1.1.1') })
+  const sender = new FakeClient('8.1.1.1')
+  for (let i = 0; i < 20; i++) w.announce(sender, 'sender', FIVE_OFFERS)
+  const recipients = takeRelayed(w).map(({ to }) => to)
+  const countOf = (prefix: string) => recipients.filter((id) => id.startsWith(prefix)).length
+  assert.deepEqual([recipients.length, countOf('own')], [100, 20])
+  assert.ok(countOf('far') >= 40 && countOf('far') <= 60, `${countOf('far')} offers went far`)
+  assert.ok(new Set(recipients).size > 40, 'the recipients vary')
+})
+
+test('offers reach the one live peer among 2,000 late ones', (t) => {
+  const w = replicaOfCluster(t)
+  for (let i = 0; i < 2000; i++) w.addRemotePeer(`--late${i}`, { isLate: true })
+  w.addRemotePeer('live')
+  const [reply] = w.announce(new FakeClient(), 'sender', offers('1'))
+  assert.deepEqual([takeRelayed(w).map(({ to }) => to), reply!.interval], [[idOf('live')], 10])
+})
+
+test('counts every offer once, as delivered, as relayed or with a reason', (t) => {
+  const w = replicaOfCluster(t)
+  const [ann, bob, deaf] = [new FakeClient(), new FakeClient(), new FakeClient()]
+  w.announce(ann, 'ann', { ...FIVE_OFFERS, numwant: 2 })
+  w.announce(deaf, 'deaf')
+  deaf.isReading = false
+  w.addRemotePeer('far')
+  w.announce(bob, 'bob', offers('1', '2', '3'))
+  w.announce(ann, 'ann', offers('1', '2', '3', '4'))
+  w.tracker.signals.countDropped(w.relayedMessages[0]!.body)
+  w.replica.commitResultToReport = REFUSED
+  w.announce(new FakeClient(), 'cleo', FIVE_OFFERS)
+  const counts = Object.entries(w.counts).filter(
+    ([name, count]) => /^offers|^relayed/.test(name) && count > 0,
+  )
+  assert.deepEqual(Object.fromEntries(counts), {
+    offers: 17,
+    relayed: 2,
+    offersDelivered: 1,
+    offersIgnored: 3,
+    offersRejected: 5,
+    offersWithoutRecipient: 3,
+    offersCrossing: 1,
+    offersUnreachable: 2,
+    offersLostInRelay: 1,
+  })
+})

@@ -1,0 +1,145 @@
+// Routes WebRTC offers and answers to their recipients, on this replica or through a relay to another. It
+// counts each one that it does not deliver, by reason. It has no sockets or timers.
+//
+// Every member of a swarm knows the others' peer IDs. An offer therefore goes to the socket that announced
+// the ID first, or to one from the same address. An answer returns the way that its offer came.
+
+import { encodeForwardedSignal, type Offer } from '@skep/wire/tracker/web-tracker.ts'
+import type { OfferRecipient, WebAnnouncer } from '../../../swarm/queries/web-announce.ts'
+import type { WebCounts } from '../connection/counters.ts'
+import type { Client, PeerRegistry, WebPeer } from '../peers/registry.ts'
+import type { Announce, Answer } from './offers.ts'
+import { decodeRelayBody, type Signal, type SignalRelay } from './relay.ts'
+
+type OfferFailure = 'offersCrossing' | 'offersUnreachable'
+
+export type SignalRouterOptions = {
+  readonly counts: WebCounts
+  readonly registry: PeerRegistry
+  readonly relay: SignalRelay
+  readonly announcer: WebAnnouncer
+  /** Called with the key of a peer that the swarm table wrongly lists at this replica. */
+  readonly onMissingPeer: (key: string) => void
+}
+
+export class SignalRouter {
+  private readonly options: SignalRouterOptions
+
+  constructor(options: SignalRouterOptions) {
+    this.options = options
+  }
+
+  /** Gives each offer to the first of the remaining recipients that can take it. */
+  forwardOffers(
+    { infoHash, peerId: from }: Announce,
+    offers: readonly Offer[],
+    recipients: readonly OfferRecipient[],
+    nowMs: number,
+  ): void {
+    const { counts, registry } = this.options
+    const sender = registry.get(infoHash + from)
+    const failures: OfferFailure[] = []
+    let sentCount = 0
+    for (const recipient of recipients) {
+      const offer = offers[sentCount]
+      if (offer === undefined) break
+      const failure = sender?.handshakes.hasOfferFrom(recipient.peerId, nowMs)
+        ? 'offersCrossing'
+        : this.routeOffer(
+            signalOf('offer', infoHash, from, recipient.peerId, offer),
+            sender,
+            recipient,
+            nowMs,
+          )
+      if (failure === null) sentCount++
+      else failures.push(failure)
+    }
+    for (let i = 0; i < offers.length - sentCount; i++) counts[failures[i] ?? 'offersWithoutRecipient']++
+  }
+
+  private routeOffer(
+    offer: Signal,
+    sender: WebPeer | undefined,
+    recipient: OfferRecipient,
+    nowMs: number,
+  ): OfferFailure | null {
+    const { registry, announcer } = this.options
+    const peer = registry.get(offer.infoHash + offer.to)
+    const relayVia = (member: number): boolean => {
+      if (!this.tryRelay(member, offer)) return false
+      sender?.handshakes.recordRelayedOffer(offer.to, nowMs)
+      return true
+    }
+    const firstMember = announcer.otherMembersOf(recipient.firstOwnerBit)[0]
+    const mustUseFirst =
+      firstMember !== undefined && !(peer && announcer.isAtAddress(recipient, peer.connections[0]!.from))
+    if (mustUseFirst && relayVia(firstMember)) return null
+    const failure = peer === undefined ? 'offersUnreachable' : this.deliverOffer(peer, offer, 0, nowMs)
+    if (failure !== 'offersUnreachable') return failure
+    return announcer.otherMembersOf(recipient.ownerMask).some(relayVia) ? null : failure
+  }
+
+  private deliverOffer(peer: WebPeer, offer: Signal, viaMember: number, nowMs: number): OfferFailure | null {
+    // Two replicas may each have sent an offer before they got the other one. Exactly one drops it.
+    if (offer.to < offer.from && peer.handshakes.hasRelayedOfferTo(offer.from, nowMs)) return 'offersCrossing'
+    if (!peer.connections[0]!.send(offer.message)) return 'offersUnreachable'
+    peer.handshakes.recordReceivedOffer(offer.from, offer.offerId, viaMember, nowMs)
+    this.options.counts.offersDelivered++
+    return null
+  }
+
+  /** `sender` is the answering peer, unless its connection has not announced it. */
+  forwardAnswer({ infoHash, peerId, to, offer }: Answer, sender: WebPeer | undefined, nowMs: number): void {
+    const { counts, announcer } = this.options
+    const answer = signalOf('answer', infoHash, peerId, to, offer)
+    // This replica may not have applied the join of the offer's sender, so the table comes second.
+    const viaMember = sender?.handshakes.recordAnswer(to, offer.id, nowMs) ?? 0
+    if (this.tryRelay(viaMember, answer)) return
+    let isSent = this.deliverAnswer(answer)
+    if (isSent && sender?.handshakes.hasOfferFrom(to, nowMs)) return
+    for (const member of announcer.otherMembersOf(announcer.ownerMaskOf(infoHash, to)))
+      isSent = this.tryRelay(member, answer) || isSent
+    if (!isSent) counts.answersUndelivered++
+  }
+
+  /** Sends an answer on all connections of a peer, because only the peer knows which one sent the offer. */
+  private deliverAnswer({ infoHash, to, message }: Signal): boolean {
+    const connections: readonly Client[] = this.options.registry.get(infoHash + to)?.connections ?? []
+    let isSent = false
+    for (const client of connections) isSent = client.send(message) || isSent
+    if (isSent) this.options.counts.answersDelivered++
+    return isSent
+  }
+
+  private tryRelay(member: number, signal: Signal): boolean {
+    const isQueued = this.options.relay.tryAdd(member, signal)
+    if (isQueued) this.options.counts.relayed++
+    return isQueued
+  }
+
+  /** Delivers the signals that `member` has relayed for local peers. */
+  receiveRelayed(body: string, member: number, nowMs: number): void {
+    const { counts, registry, onMissingPeer } = this.options
+    for (const signal of decodeRelayBody(body)) {
+      counts.relaysReceived++
+      const peer = registry.get(signal.infoHash + signal.to)
+      if (peer === undefined) onMissingPeer(signal.infoHash + signal.to)
+      if (signal.type === 'offer') {
+        const failure =
+          peer === undefined ? 'offersUnreachable' : this.deliverOffer(peer, signal, member, nowMs)
+        if (failure !== null) counts[failure]++
+      } else if (!this.deliverAnswer(signal)) counts.answersUndelivered++
+    }
+  }
+
+  /** Counts the signals of a body that the link to another member has dropped. */
+  countDropped(body: string): void {
+    for (const { type } of decodeRelayBody(body))
+      this.options.counts[type === 'offer' ? 'offersLostInRelay' : 'answersUndelivered']++
+  }
+}
+
+function signalOf(type: Signal['type'], infoHash: string, from: string, to: string, offer: Offer): Signal {
+  const message = encodeForwardedSignal(type, infoHash, from, offer)
+  return { type, infoHash, from, to, offerId: offer.id, message }
+}
