@@ -15,6 +15,7 @@ import {
   defineRecord,
   type EditableViewOf,
   toBytes,
+  wordsOf,
 } from '../../swarm/records/record.ts'
 import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 
@@ -53,16 +54,14 @@ export function createTopTalkersBuffer(): SharedArrayBuffer {
   return new SharedArrayBuffer(4 * TALKERS.wordCount)
 }
 
-/** Writes one table. It creates its views once, so that a sample does not allocate. */
+/** Writes one table. One view moves over its counters, so that a sample reads little memory. */
 class TableCounter {
   readonly table
-  private readonly counters
-  private readonly keys
+  private readonly counter
 
   constructor(table: EditableViewOf<typeof TALKERS>['networks']) {
     this.table = table
-    this.counters = table.counters
-    this.keys = this.counters.map(({ key }) => key)
+    this.counter = COUNTER.over(wordsOf(table).subarray(TABLE.offsets.counters))
   }
 
   /** Counts `weight` requests for the key at words[at]. */
@@ -74,15 +73,20 @@ class TableCounter {
   }
 
   private counterFor(kind: TopTalker['kind'], words: Int32Array, at: number) {
-    const { counters, keys } = this
-    let lowest = 0
-    for (let i = 0; i < counters.length; i++) {
-      const counter = counters[i]!
-      if (areWordsEqual(keys[i]!, 0, words, at, INFO_HASH_WORDS) && counter.kind === kind) return counter
-      if (counter.count < counters[lowest]!.count) lowest = i
+    const { counter } = this
+    const table = counter.memory.words
+    let lowestOffset = 0
+    let lowestCount = Number.POSITIVE_INFINITY
+    // A counter starts with its key.
+    for (let offset = 0; offset < table.length; offset += COUNTER.wordCount) {
+      counter.moveTo(offset)
+      if (areWordsEqual(table, offset, words, at, INFO_HASH_WORDS) && counter.kind === kind) return counter
+      if (counter.count >= lowestCount) continue
+      lowestCount = counter.count
+      lowestOffset = offset
     }
-    const victim = counters[lowest]!
-    copyWords(words, at, keys[lowest]!, 0, INFO_HASH_WORDS)
+    const victim = counter.moveTo(lowestOffset)
+    copyWords(words, at, table, lowestOffset, INFO_HASH_WORDS)
     victim.kind = kind
     victim.inherited = victim.count
     return victim
@@ -90,7 +94,7 @@ class TableCounter {
 
   halve(times: number): void {
     this.table.totalCount >>= times
-    for (const counter of this.counters) {
+    for (const counter of this.table.counters) {
       counter.count >>= times
       counter.inherited >>= times
     }

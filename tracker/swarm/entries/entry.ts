@@ -68,13 +68,12 @@ export class BatchWriter {
   }
 
   beginBatch(member: number, incarnation: number, number: number): void {
-    Object.assign(this.header, {
-      member,
-      incarnation,
-      number,
-      totalWords: MEMBER_BATCH.wordCount,
-      partCount: 0,
-    })
+    const { header } = this
+    header.member = member
+    header.incarnation = incarnation
+    header.number = number
+    header.totalWords = MEMBER_BATCH.wordCount
+    header.partCount = 0
   }
 
   get isEmpty(): boolean {
@@ -134,14 +133,12 @@ export class BatchWriter {
 
   private endPart(producer: number, type: number, first: number, count: number, end: number): void {
     const { header } = this
-    const payloadWords = end - this.nextPayloadOffset
-    Object.assign(BATCH_PART.over(this.batchWords, header.totalWords), {
-      producer,
-      type,
-      first,
-      count,
-      payloadWords,
-    })
+    const part = BATCH_PART.over(this.batchWords, header.totalWords)
+    part.producer = producer
+    part.type = type
+    part.first = first
+    part.count = count
+    part.payloadWords = end - this.nextPayloadOffset
     header.partCount++
     header.totalWords = end
   }

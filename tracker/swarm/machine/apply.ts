@@ -357,7 +357,9 @@ export class EntryApplier {
     const next = incarnation > last.incarnation ? 1 : (last.number + 1) | 0
     if (incarnation < last.incarnation || number !== next) return false
     // A member gets a slot only now, so that a late batch from a removed member does not occupy one.
-    Object.assign(last, { member, incarnation, number })
+    last.member = member
+    last.incarnation = incarnation
+    last.number = number
     return true
   }
 
