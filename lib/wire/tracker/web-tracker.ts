@@ -187,11 +187,11 @@ export function encodeForwardedSignal(
   peerId: string,
   { id, sdp }: Offer,
 ): string {
-  return JSON.stringify({
-    [type]: { type, sdp },
-    action: 'announce',
-    info_hash: infoHash,
-    peer_id: peerId,
-    offer_id: id,
-  })
+  const description = { type, sdp }
+  // A computed key would make this several times slower.
+  return JSON.stringify(
+    type === 'offer'
+      ? { offer: description, action: 'announce', info_hash: infoHash, peer_id: peerId, offer_id: id }
+      : { answer: description, action: 'announce', info_hash: infoHash, peer_id: peerId, offer_id: id },
+  )
 }

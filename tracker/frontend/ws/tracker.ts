@@ -89,8 +89,8 @@ function recipientCountFor(offers: readonly Offer[]): number {
 
 function wordsOfInfoHashes(infoHashes: readonly string[]): Int32Array {
   const words = new Int32Array(infoHashes.length * INFO_HASH_WORDS)
-  const text = infoHashes.join('')
-  for (let i = 0; i < text.length; i++) words[i >> 2]! |= text.charCodeAt(i) << (8 * (i & 3))
+  for (let i = 0; i < 4 * words.length; i++)
+    words[i >> 2]! |= infoHashes[Math.floor(i / 20)]!.charCodeAt(i % 20) << (8 * (i & 3))
   return words
 }
 
@@ -281,7 +281,7 @@ export class WebTracker {
     const sender = peer !== undefined && client.announcedPeers.has(peer) ? peer : undefined
     if (sender !== undefined) {
       sender.activity.recordAnswer(this.nowMs)
-      this.upkeep.onActivity(sender, this.nowMs)
+      if (sender.isLate) this.upkeep.onActivity(sender, this.nowMs)
     }
     this.signals.forwardAnswer(answer, sender, this.nowMs)
   }

@@ -150,6 +150,26 @@ test('closes a client without torrents after the idle timeout, although it respo
   assert.equal(w.counts.closedIdle, 1)
 })
 
+test('keeps the socket of a page whose peer has expired, until it has been silent for six minutes', async (t) => {
+  const w = new Fixture()
+  await w.listen(t)
+  const socket = await w.connectClient()
+  w.clients[0]!.hasRemotePeers = true
+  socket.send('announce')
+  await w.waitUntil(() => w.receivedMessages.length === 2)
+  w.clients[0]!.hasRemotePeers = false
+  for (let seconds = 30; seconds < 360; seconds += 30) {
+    const pinged = once(socket, 'ping')
+    w.advanceSeconds(30)
+    assert.equal(w.counts.closedIdle, 0)
+    await pinged
+    socket.ping()
+    await once(socket, 'pong')
+  }
+  w.advanceSeconds(30)
+  assert.equal(w.counts.closedIdle, 1)
+})
+
 test('stops sending to a client that does not read, and closes it after a timeout', async (t) => {
   const w = new Fixture()
   await w.listen(t)

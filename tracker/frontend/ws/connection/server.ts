@@ -5,7 +5,7 @@
 
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { type RawData, type WebSocket, WebSocketServer } from 'ws'
+import { type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
 import { fitsBufferLimit } from '../../http/scheduling.ts'
@@ -33,8 +33,10 @@ const PING_INTERVAL_MS = 30_000
  * It is well above the time that it takes to ping all clients.
  */
 const MIN_STALL_MS = 1500
-/** Idle timeout for a client without torrents, in milliseconds. */
-const IDLE_TIMEOUT_MS = 60_000
+/** Idle timeout for a client that has never had a torrent, in milliseconds. */
+const UNUSED_TIMEOUT_MS = 60_000
+/** The same for one whose torrents have ended. It may return after they have expired, as after a pause. */
+const IDLE_TIMEOUT_MS = 360_000
 /**
  * Maximum number of messages that a client may send between two calls of `runPeriodicChecks`. At the limit,
  * reading from it pauses until the next call.
@@ -86,13 +88,14 @@ export type WebSocketsOptions = {
 /** What all WebSocket clients share. */
 class ClientGroup {
   readonly clients = new Set<WebSocketClient>()
-  /** The clients that have sent a message since the last periodic check. */
-  readonly recentSenders = new Set<WebSocketClient>()
+  /** The clients that have reached their message rate since the last periodic check. */
+  readonly throttledClients = new Set<WebSocketClient>()
   readonly dueChecks = new DueQueue<WebSocketClient>()
   /** Bytes of output and of unprocessed input that are buffered for all clients together. */
   unsentOutputBytes = 0
   queuedInputBytes = 0
   lastCheckedMs = 0
+  checkCount = 0
 
   /** Tells all clients if this process has stalled. */
   detectStall(nowMs: number): void {
@@ -180,8 +183,8 @@ export class WebSockets {
     // Checking on arrival instead would close a client whose message merely comes in two segments.
     if (group.queuedInputBytes > MAX_TOTAL_QUEUED_INPUT_BYTES)
       for (const client of this.clients) client.enforceInputLimit()
-    for (const client of group.recentSenders) client.resetMessageCount()
-    group.recentSenders.clear()
+    group.checkCount++
+    for (const client of group.throttledClients) client.endThrottling()
     for (const client of group.dueChecks.takeDue(nowMs)) client.checkTimeouts(nowMs)
   }
 
@@ -236,7 +239,10 @@ class WebSocketClient implements Client {
   /** When the last message arrived. Pongs do not count, because browsers send them automatically. */
   private lastMessageMs: number
   private lastPingMs = Number.NEGATIVE_INFINITY
-  private messagesThisTick = 0
+  /** The number of messages since the periodic check with the number `messagesSinceCheck`. */
+  private messageCount = 0
+  private messagesSinceCheck = 0
+  private hasHadTorrent = false
   /** Total number of bytes sent to the client. */
   private totalSentBytes = 0
   private isReadingPaused = false
@@ -256,7 +262,7 @@ class WebSocketClient implements Client {
     this.group = group
     this.lastReceivedMs = this.lastMessageMs = nowMs
     group.dueChecks.add(this, nowMs + PING_INTERVAL_MS)
-    webSocket.on('message', (data: RawData) => this.onMessage(data))
+    webSocket.on('message', (data) => this.onMessage(data as Buffer))
     webSocket.on('ping', (payload) => (this.controlFrameBytes += frameBytesOf(payload)))
     webSocket.on('pong', (payload) => {
       this.controlFrameBytes += frameBytesOf(payload)
@@ -272,20 +278,31 @@ class WebSocketClient implements Client {
     this.countQueuedInput(bytes)
   }
 
-  private onMessage(data: RawData): void {
+  private onMessage(data: Buffer): void {
     if (this.isTerminating) return
     this.lastReceivedMs = this.lastMessageMs = this.options.now()
     this.group.detectStall(this.lastReceivedMs)
-    if (this.messagesThisTick++ === 0) this.group.recentSenders.add(this)
+    this.countMessage()
     // A client that sends messages but no pongs must not stay marked after a stall.
     if (this.lastReceivedMs - this.lastPingMs > PING_INTERVAL_MS) this.stalledAtMs = Number.POSITIVE_INFINITY
     const arrivedAtMs = Math.min(this.lastReceivedMs, this.stalledAtMs)
-    this.queuedInputMessages.push({ data: data as Buffer, arrivedAtMs })
-    const parsedBytes = frameBytesOf(data as Buffer) + this.controlFrameBytes
+    this.countQueuedInput(-frameBytesOf(data) - this.controlFrameBytes)
     this.controlFrameBytes = 0
-    this.countQueuedInput(estimatedQueuedBytes(data as Buffer) - parsedBytes)
-    if (this.queuedInputMessages.length === 1) this.runTimeSlice()
-    else this.enforceInputLimit()
+    if (this.queuedInputMessages.length === 0 && this.workBudget.hasBudgetLeft())
+      this.processMessage(data, arrivedAtMs)
+    else {
+      this.countQueuedInput(estimatedQueuedBytes(data))
+      if (this.queuedInputMessages.push({ data, arrivedAtMs }) > 1) this.enforceInputLimit()
+      else this.workBudget.deferToNextIteration(this)
+    }
+    this.pauseOrResumeReading()
+  }
+
+  private countMessage(): void {
+    const { group } = this
+    if (this.messagesSinceCheck !== group.checkCount) this.messageCount = 0
+    this.messagesSinceCheck = group.checkCount
+    if (++this.messageCount === MAX_CLIENT_MESSAGES_PER_TICK) group.throttledClients.add(this)
   }
 
   enforceInputLimit(): void {
@@ -310,24 +327,32 @@ class WebSocketClient implements Client {
     this.webSocket.ping(this.stallPingPayload)
   }
 
-  /**
-   * Processes as many queued messages as the budget allows. Binary messages are treated as text, because some
-   * clients send text that way.
-   */
+  /** Processes as many queued messages as the budget allows. */
   runTimeSlice(): void {
-    const { queuedInputMessages, workBudget, options } = this
+    const { queuedInputMessages, workBudget } = this
     let processed = 0
     while (processed < queuedInputMessages.length && !this.isClosed && workBudget.hasBudgetLeft()) {
       const { data, arrivedAtMs } = queuedInputMessages[processed++]!
       this.countQueuedInput(-estimatedQueuedBytes(data))
-      const text = data.toString('utf8')
-      const before = this.totalSentBytes
-      options.onMessage(this, text, options.now(), arrivedAtMs)
-      workBudget.chargeForMessage(text.length, this.totalSentBytes - before)
+      this.processMessage(data, arrivedAtMs)
     }
-    this.queuedInputMessages = queuedInputMessages.slice(processed)
+    this.queuedInputMessages = this.isClosed ? [] : queuedInputMessages.slice(processed)
     if (this.queuedInputMessages.length > 0) workBudget.deferToNextIteration(this)
     this.pauseOrResumeReading()
+  }
+
+  /** Binary messages are treated as text, because some clients send text that way. */
+  private processMessage(data: Buffer, arrivedAtMs: number): void {
+    const { options } = this
+    const text = data.toString('utf8')
+    const before = this.totalSentBytes
+    options.onMessage(this, text, options.now(), arrivedAtMs)
+    this.workBudget.chargeForMessage(text.length, this.totalSentBytes - before)
+    this.hasHadTorrent ||= this.hasTorrent
+  }
+
+  private get hasTorrent(): boolean {
+    return this.announcedPeers.size > 0 || this.hasRemotePeers
   }
 
   /**
@@ -335,7 +360,7 @@ class WebSocketClient implements Client {
    * otherwise.
    */
   private pauseOrResumeReading(): void {
-    const pause = this.messagesThisTick >= MAX_CLIENT_MESSAGES_PER_TICK || this.queuedInputMessages.length > 0
+    const pause = this.messageCount >= MAX_CLIENT_MESSAGES_PER_TICK || this.queuedInputMessages.length > 0
     if (pause === this.isReadingPaused) return
     this.isReadingPaused = pause
     if (pause) {
@@ -365,8 +390,9 @@ class WebSocketClient implements Client {
     return true
   }
 
-  resetMessageCount(): void {
-    this.messagesThisTick = 0
+  endThrottling(): void {
+    this.group.throttledClients.delete(this)
+    this.messageCount = 0
     this.pauseOrResumeReading()
   }
 
@@ -375,10 +401,10 @@ class WebSocketClient implements Client {
     if (this.isTerminating) return
     if (this.unsentBytes > 0 && nowMs - this.lastSendProgressMs >= SLOW_READER_TIMEOUT_MS)
       return void this.closeSlowReader()
-    const isUnused = this.announcedPeers.size === 0 && !this.hasRemotePeers
+    const idleTimeoutMs = this.hasHadTorrent ? IDLE_TIMEOUT_MS : UNUSED_TIMEOUT_MS
     const isPingDue = nowMs - Math.max(this.lastReceivedMs, this.lastPingMs) >= PING_INTERVAL_MS
     const hasMissedPing = isPingDue && this.lastReceivedMs < this.lastPingMs
-    if (hasMissedPing || (isUnused && nowMs - this.lastMessageMs >= IDLE_TIMEOUT_MS)) {
+    if (hasMissedPing || (!this.hasTorrent && nowMs - this.lastMessageMs >= idleTimeoutMs)) {
       this.options.counts.closedIdle++
       return void this.terminate()
     }
