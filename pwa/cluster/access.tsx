@@ -22,7 +22,11 @@ export function Access({ selected }: { selected: string }) {
   return (
     <div class="cards with-side">
       <RoleHint method="ChangeAccess" />
-      <Settings title={t.clientLists} names={['allowClients', 'denyClients']} hint={t.clientListsText} />
+      <Settings
+        title={t.clientLists}
+        names={['allowClients', 'denyClients', 'allowOrigins']}
+        hint={t.clientListsText}
+      />
       <section>
         <nav class="sections" aria-label={t.access}>
           {ACCESS_LISTS.map((each) => (

@@ -74,6 +74,7 @@ function Setting({ name, settings, save }: SettingProps) {
       return <Switch name={label} on={settings[name] ?? false} onChange={choose} />
     case 'allowClients':
     case 'denyClients':
+    case 'allowOrigins':
       return (
         <ValueField
           kind="text"

@@ -236,6 +236,7 @@ export const clusterEn = {
     hideOwnPeers: "Hide a user's own peers",
     allowClients: 'Allowed clients',
     denyClients: 'Blocked clients',
+    allowOrigins: 'Allowed websites',
   },
   choices: {
     passkeys: {
@@ -286,8 +287,8 @@ export const clusterEn = {
   access: 'Access',
   clientLists: 'Clients',
   clientListsText:
-    'Peer ID prefixes with commas, such as -qB,-TR4. A blocked prefix overrides an allowed one.',
-  emptyClientList: { allowClients: 'All', denyClients: 'None' },
+    "Clients are peer ID prefixes with commas, such as -qB,-TR4. A blocked prefix overrides an allowed one. Websites are origins, such as https://*.example.org. That list stops other sites' pages, not programs.",
+  emptyClientList: { allowClients: 'All', denyClients: 'None', allowOrigins: 'All' },
   accessLists: { deny: 'Blocked torrents', allow: 'Allowed torrents', networks: 'Blocked networks' },
   listEffects: {
     deny: 'These torrents are rejected.',

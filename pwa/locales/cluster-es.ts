@@ -191,7 +191,10 @@ export const clusterEs: ClusterMessages = {
       disk_slow: (names) => `el disco es demasiado lento en ${names}`,
       table_full: (names) =>
         `no se guardan los pares nuevos: la tabla de enjambres está llena en ${names}; aumenta --memory en cada réplica`,
-      http_full: (names) => `se rechazan conexiones: el puerto HTTP está lleno en ${names}`,
+      http_full: (names) =>
+        `se rechazan conexiones: el puerto HTTP está lleno en ${names}; aumenta --max-http-connections o el límite de archivos abiertos`,
+      websockets_full: (names) =>
+        `se rechazan navegadores: se alcanzó el límite de WebSockets en ${names}; aumenta --max-websockets o el límite de archivos abiertos`,
       webtorrent_full: (names) => `se rechazan navegadores nuevos: demasiados pares WebTorrent en ${names}`,
       accounting_full: (names) =>
         `el tráfico no se acredita: las tablas de cuentas están llenas en ${names}; aumenta --memory en cada réplica`,
@@ -281,6 +284,7 @@ export const clusterEs: ClusterMessages = {
     hideOwnPeers: 'Ocultar al usuario sus propios pares',
     allowClients: 'Clientes permitidos',
     denyClients: 'Clientes bloqueados',
+    allowOrigins: 'Sitios web permitidos',
   },
   choices: {
     passkeys: {
@@ -335,8 +339,8 @@ export const clusterEs: ClusterMessages = {
   access: 'Acceso',
   clientLists: 'Clientes',
   clientListsText:
-    'Prefijos de ID de par con comas, como -qB,-TR4. Un prefijo bloqueado prevalece sobre uno permitido.',
-  emptyClientList: { allowClients: 'Todos', denyClients: 'Ninguno' },
+    'Los clientes son prefijos de ID de par con comas, como -qB,-TR4. Un prefijo bloqueado prevalece sobre uno permitido. Los sitios web son orígenes, como https://*.example.org. Esa lista detiene las páginas de otros sitios, pero no los programas.',
+  emptyClientList: { allowClients: 'Todos', denyClients: 'Ninguno', allowOrigins: 'Todos' },
   accessLists: { deny: 'Torrents bloqueados', allow: 'Torrents permitidos', networks: 'Redes bloqueadas' },
   listEffects: {
     deny: 'Estos torrents se rechazan.',

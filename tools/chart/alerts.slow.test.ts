@@ -95,6 +95,7 @@ test('reports failing requests, and no other problem under that name', async () 
     'disk_stalled',
     'table_full',
     'http_full',
+    'websockets_full',
     'webtorrent_full',
     'accounting_full',
     'overloaded',

@@ -21,6 +21,7 @@ import {
   secondsOption,
 } from '@skep/runtime/options/values.ts'
 import { isPublicUrl } from '@skep/wire/tracker/public-urls.ts'
+import { MAX_WEBSOCKET_LIMIT } from '@skep/wire/tracker/websocket-memory.ts'
 import { REPLICA_OPTIONS, STORAGE_OPTIONS } from './replica-options.ts'
 
 /** A replica's effective configuration, after merging all sources. */
@@ -238,7 +239,14 @@ const HTTP_OPTIONS = optionGroup('HTTP', {
     type: countOption('connections', 1, 1_000_000),
     default: 10_000,
     description:
-      'Maximum number of open HTTP connections, capped at three quarters of the open file limit. One IP address may use up to a quarter of them.',
+      'Maximum number of open HTTP connections other than WebSockets, capped by the open file limit. One IP address may use up to a quarter of them.',
+  },
+  maxWebSockets: {
+    flag: 'max-websockets',
+    type: optionalCountOption('sockets', 1, MAX_WEBSOCKET_LIMIT),
+    default: null,
+    defaultText: 'as many as fit into the memory beside the swarm table',
+    description: "Maximum number of browsers' WebSockets, capped at 90% of the open file limit or less.",
   },
 })
 

@@ -6,7 +6,7 @@ import { networkInterfaces, totalmem } from 'node:os'
 import type { Source } from '@skep/runtime/options/layers.ts'
 import { formatBytes, formatEndpoint } from '@skep/runtime/options/values.ts'
 import { keysOf } from '@skep/wire/objects.ts'
-import { largestFittingMemoryMiB } from '../config/memory.ts'
+import { largestFittingMemoryMiB, largestFittingWebSocketCount } from '../config/memory.ts'
 import type { ConfigKey, TrackerConfig } from '../config/options.ts'
 import { OPTIONS } from '../config/options.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
@@ -16,7 +16,7 @@ import type { ClusterOptions } from '../replica-thread/messages.ts'
 import { allocateForwardQueues } from '../shard/forward/queue.ts'
 import { ShardChannels } from '../shard/transport/channels.ts'
 import type { Store } from '../swarm/table/store.ts'
-import { httpConnectionsWithinFileLimit } from '../threads/open-files.ts'
+import { openFileShares } from '../threads/open-files.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 import { requestTimeoutMsOf } from '../threads/timeouts.ts'
@@ -155,6 +155,13 @@ export function udpWarnings(
   return warnings
 }
 
+export function webSocketWarnings({ maxWebSockets }: TrackerConfig, files = openFileShares()): string[] {
+  if (maxWebSockets === null || maxWebSockets <= files.webSockets) return []
+  return [
+    `--max-websockets is ${maxWebSockets}, but the open file limit allows only ${files.webSockets}; raise it with ulimit -n, or with LimitNOFILE= in the systemd unit`,
+  ]
+}
+
 /** Returns the cluster options, or null for a standalone replica, which opens no replica port. */
 export function clusterOptionsOf(
   config: TrackerConfig,
@@ -215,12 +222,21 @@ export async function runAbortableDuringStartup<T>(
   }
 }
 
-export function httpLimitsOf(config: TrackerConfig) {
+/** `tableMiB` is the capacity of the swarm table, which can exceed this replica's `--memory`. */
+export function httpLimitsOf(config: TrackerConfig, tableMiB = 0) {
+  const files = openFileShares()
+  const tableBytes = Math.max(config.memoryBytes, tableMiB * 2 ** 20)
+  const hasTls = config.tlsCertFile !== null && config.tls !== 'off'
   return {
     requestTimeoutMs: requestTimeoutMsOf(config),
     batchDelayMs: config.batchDelayMs,
     maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
-    maxConnections: Math.min(config.maxHttpConnections, httpConnectionsWithinFileLimit()),
+    maxConnections: config.maxHttpConnections,
+    maxWebSockets: Math.min(
+      config.maxWebSockets ?? largestFittingWebSocketCount(tableBytes, hasTls),
+      files.webSockets,
+    ),
+    maxOpenFiles: files.httpPort,
     minIntervalSeconds: config.intervalMinSeconds,
   }
 }

@@ -47,22 +47,25 @@ test('more connections than file descriptors stop neither the replica nor later 
   const descriptorCount = (): number => readdirSync(`/proc/${replica.child.pid}/fd`).length
   const before = descriptorCount()
   const sockets: Socket[] = []
-  let isRefused = false
-  for (let i = 0; !isRefused; i++) {
-    assert.ok(i < 10 * OPEN_FILE_LIMIT, 'the tracker never refused a connection')
+  /** Announces on a new connection, sends `more` and keeps it. Resolves to false if that fails. */
+  const announceAndStay = (more: string): Promise<boolean> => {
+    const i = sockets.length
     const socket = connect({
       port,
       host: '127.0.0.1',
       localAddress: `127.0.${1 + (i >> 7)}.${1 + (i & 127)}`,
     })
-    sockets.push(socket)
-    socket.write(`GET ${announcePath(1000 + i)} HTTP/1.1\r\nHost: t\r\n\r\n`)
-    isRefused = await once(socket, 'data').then(
-      () => false,
+    sockets.push(socket.on('error', () => {}))
+    socket.write(`GET ${announcePath(1000 + i)} HTTP/1.1\r\nHost: t\r\n\r\n${more}`)
+    return once(socket, 'data').then(
       () => true,
+      () => false,
     )
-    socket.on('error', () => {})
   }
+  while (sockets.length < OPEN_FILE_LIMIT)
+    assert.ok(await announceAndStay(''), 'idle connections keep others out')
+  while (await announceAndStay('GET /'))
+    assert.ok(sockets.length < 10 * OPEN_FILE_LIMIT, 'the tracker never refused a connection')
   await assertControlApiResponds(dataDir, control)
   for (const socket of sockets) socket.destroy()
   await until('an announce succeeds', WAIT_MS, () => announces(port, 1))

@@ -115,6 +115,15 @@ const ROWS_BY_RESOURCE: Readonly<Record<string, Row>> = {
       await repeat(250, () => openTcp(t, ports.http, '', `127.0.0.${address}`))
     assert.equal((await httpGet(ports.http, '/livez')).status, 200)
   },
+  async WebSockets(t) {
+    const { ports } = await startServingTracker(t, createTempDir(t), '--max-websockets=50')
+    const headers =
+      'upgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA=='
+    const upgrade = `GET / HTTP/1.1\r\nhost: ${HOST}\r\nconnection: upgrade\r\n${headers}\r\n\r\n`
+    await repeat(100, (i) => openTcp(t, ports.http, upgrade, `127.0.1.${i + 1}`))
+    await openWebSocket(t, `ws://${HOST}:${ports.http}/announce`, [])
+    assert.match((await httpGet(ports.http, '/metrics')).text, /event="web_sockets_evicted"} 1\n/)
+  },
   async 'Unauthenticated control API connections'(t, { tracker, ports }) {
     await repeat(200, () => openTcp(t, ports.control))
     assert.equal((await tracker.ctl('status')).code, 0)

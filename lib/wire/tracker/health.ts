@@ -31,7 +31,10 @@ const FAULT_MESSAGES = {
   disk_slow: (names: string) => `the disk is too slow on ${names}`,
   table_full: (names: string) =>
     `new peers are not stored: the swarm table is full on ${names}; raise --memory on every replica`,
-  http_full: (names: string) => `connections are refused: the HTTP port is full on ${names}`,
+  http_full: (names: string) =>
+    `connections are refused: the HTTP port is full on ${names}; raise --max-http-connections or the open file limit`,
+  websockets_full: (names: string) =>
+    `browsers are refused: the WebSocket limit is reached on ${names}; raise --max-websockets or the open file limit`,
   webtorrent_full: (names: string) => `new browsers are refused: too many WebTorrent peers on ${names}`,
   accounting_full: (names: string) =>
     `traffic is not credited: the accounting tables are full on ${names}; raise --memory on every replica`,

@@ -3,7 +3,7 @@
 // address, or a trusted proxy that forwards no client address.
 
 import { writeFileSync } from 'node:fs'
-import { connect, type Socket } from 'node:net'
+import { type ClientHttp2Session, connect } from 'node:http2'
 import { join } from 'node:path'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
@@ -17,7 +17,7 @@ const UDP_PORT = 6969
 const HTTP_PORT = 8168
 /** The tracker's HTTP connection limit. It is low enough for one address to hold every connection. */
 const MAX_HTTP_CONNECTIONS = 16
-/** Request interval on a held connection, so that the tracker never considers it idle. */
+/** Request interval on a held connection. It is shorter than the timeout of an incomplete request. */
 const KEEPALIVE_REQUEST_INTERVAL_MS = 1000
 /** Delay before a held connection is reopened after the tracker closes it. */
 const RECONNECT_DELAY_MS = 50
@@ -196,27 +196,28 @@ async function isAllowed({ address }: Replica, hash: string): Promise<boolean> {
 }
 
 /**
- * Holds one connection slot until destroyed. Sends periodic requests and reconnects if the tracker closes it.
+ * Holds one connection slot until destroyed. It always has an incomplete request, because the tracker would
+ * replace an idle connection. Reconnects if the tracker closes it.
  */
 function holdConnection(address: string): { destroy(): void } {
   let wanted = true
-  let socket: Socket
+  let session: ClientHttp2Session
   const take = (): void => {
-    socket = connect(HTTP_PORT, address)
-    const sendRequest = (): void => void socket.write(`GET /livez HTTP/1.1\r\nHost: ${address}\r\n\r\n`)
+    session = connect(`http://${address}:${HTTP_PORT}`).on('error', () => {})
+    const sendRequest = (): void => {
+      if (!session.closed && !session.destroyed) session.request({ ':method': 'POST' }).on('error', () => {})
+    }
     const timer = setInterval(sendRequest, KEEPALIVE_REQUEST_INTERVAL_MS)
-    socket.on('connect', sendRequest).on('error', () => {})
-    socket.on('close', () => {
+    session.on('connect', sendRequest).on('close', () => {
       clearInterval(timer)
       if (wanted) setTimeout(take, RECONNECT_DELAY_MS)
     })
-    socket.resume()
   }
   take()
   return {
     destroy() {
       wanted = false
-      socket.destroy()
+      session.destroy()
     },
   }
 }

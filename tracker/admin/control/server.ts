@@ -22,7 +22,7 @@ import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import { mapValues } from '@skep/wire/objects.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
-import { httpConnectionsWithinFileLimit } from '../../threads/open-files.ts'
+import { openFileShares } from '../../threads/open-files.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
@@ -45,10 +45,8 @@ const UNAUTHENTICATED_CONNECTION_LIMITS = {
   maxPendingPerIpNetwork: 32,
   timeoutMs: 10_000,
 }
-/**
- * Maximum number of TLS handshakes that wait for their turn, also as a share of the HTTP port's open files.
- */
-const [MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_HTTP_FILE] = [1024, 1 / 16]
+/** Maximum number of TLS handshakes that wait for their turn, also as a share of the reserved open files. */
+const [MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_FILE] = [1024, 1 / 4]
 /** With a full backlog, the kernel drops a client's SYN, and the client waits for seconds. */
 const LISTEN_BACKLOG = 4096
 /** Maximum number of authenticated connections. */
@@ -176,7 +174,7 @@ export class ControlServer {
     (network) => this.knownNetworks.has(network),
   )
   private readonly handshakes = new HandshakePacer(
-    Math.min(MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_HTTP_FILE * httpConnectionsWithinFileLimit()),
+    Math.min(MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_FILE * openFileShares().reserved),
   )
   private readonly http1Server = createHttp1((request, response) =>
     this.onRequest(this.connections.get(request.socket), request, response),

@@ -50,6 +50,7 @@ export function changedSettingsOf(request: ChangeSettingsRequest): Partial<Setti
     hideOwnPeers: request.hideOwnPeers,
     allowClients: request.allowClients,
     denyClients: request.denyClients,
+    allowOrigins: request.allowOrigins,
   }
   return Object.fromEntries(Object.entries(change).filter(([, value]) => value !== undefined))
 }

@@ -334,11 +334,12 @@ test('an import replaces only an imported passkey, on request, and with one that
 test('another shard gets the client lists and the rules of passkeys', async () => {
   const [first, other] = [new Site(), new Site()]
   other.announce(STARTED)
-  await first.editor.changeSettings({ denyClients: '-XX' })
+  await first.editor.changeSettings({ denyClients: '-XX', allowOrigins: 'https://a.example' })
   await first.import([{ canDownload: false }])
   const table = other.applier.tableWriter
   for (const entry of config.configEntriesFor(first.store, config.configReportOf(table.store), 1))
     config.applyConfigCommand(table.store, ...(decodeShardEntry(toWords(entry)) as [never, Int32Array]))
   other.advanceSeconds(1)
   assert.deepEqual([other.store.peerCount, other.store.settings.denyClients], [0, '-XX'])
+  assert.equal(other.store.settings.allowOrigins, 'https://a.example')
 })

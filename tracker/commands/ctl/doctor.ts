@@ -14,7 +14,7 @@ import type { ClusterClient } from '../../admin/client/client.ts'
 import { networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import { parseMemberAddress } from '../../replica/directory/directory.ts'
-import { httpConnectionsWithinFileLimit } from '../../threads/open-files.ts'
+import { openFileShares } from '../../threads/open-files.ts'
 import {
   type DoctorFinding,
   failureFinding,
@@ -227,10 +227,12 @@ async function checkFreeDiskSpace(config: TrackerConfig): Promise<DoctorFinding>
 }
 
 function checkOpenFileLimit({ maxHttpConnections }: TrackerConfig): DoctorFinding {
-  const allowed = httpConnectionsWithinFileLimit()
+  const { httpPort: allowed, webSockets } = openFileShares()
   if (!Number.isFinite(allowed)) return warningFinding('the open file limit is unknown on this system', '')
   if (allowed >= maxHttpConnections)
-    return goodFinding(`the open file limit allows ${allowed} HTTP connections`)
+    return goodFinding(
+      `the open file limit allows ${allowed} HTTP connections, of which ${webSockets} can be WebSockets`,
+    )
   return warningFinding(
     `the open file limit allows only ${allowed} HTTP connections, fewer than --max-http-connections`,
     'raise it with ulimit -n 65536, or with LimitNOFILE= in the systemd unit',

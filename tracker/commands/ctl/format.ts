@@ -279,6 +279,7 @@ export function formatSettingsTable(settings: Settings): string {
     ['hide-own-peers', settings.hideOwnPeers ? 'on' : 'off'],
     ['allow-clients', settings.allowClients || '(no list)'],
     ['deny-clients', settings.denyClients || '(no list)'],
+    ['allow-origins', settings.allowOrigins || '(no list)'],
   ])
 }
 

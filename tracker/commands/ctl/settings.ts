@@ -27,7 +27,10 @@ export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
     summary: 'Show or change the cluster settings.',
     args: [
       ['[action]', 'get or set', 'get'],
-      ['[name=value...]', 'such as interval=20m numwant-max=100 passkeys=required'],
+      [
+        '[name=value...]',
+        "such as interval=20m, passkeys=required or allow-origins=https://example.org, which stops other sites' pages but not programs",
+      ],
     ],
     run: runSettings,
   },
@@ -46,6 +49,7 @@ const CONFIG_KEY_BY_SETTING_NAME = {
   'hide-own-peers': 'hideOwnPeers',
   'allow-clients': 'allowClients',
   'deny-clients': 'denyClients',
+  'allow-origins': 'allowOrigins',
 } as const
 
 const SETTING_NAMES = keysOf(CONFIG_KEY_BY_SETTING_NAME)
@@ -98,5 +102,11 @@ function valueTypeOf(key: keyof Settings): { limits: string; schema: v.GenericSc
   if (key === 'presence' || key === 'hideOwnPeers') return SWITCH
   if (key === 'allowClients' || key === 'denyClients')
     return { limits: 'peer ID prefixes such as -qB,-TR4, or nothing to remove the list', schema: v.string() }
+  if (key === 'allowOrigins')
+    return {
+      limits:
+        "origins such as https://example.org,https://*.example.org, or nothing to remove the list; it stops other sites' pages, not programs",
+      schema: v.string(),
+    }
   return OPTIONS[key].type
 }

@@ -13,8 +13,13 @@ import type { AddressQuota, ConnectionSource, Schedulable } from './scheduling.t
  */
 export type ProtocolUpgradeTarget = 'http2' | 'tls' | RequestHead
 
-/** An open connection of any protocol that counts against the server's connection limits. */
+/** An open connection that counts against the limits on HTTP connections. */
 export type TrackedConnection = Pick<ConnectionSource, 'client' | 'quota'> & {
+  /**
+   * The monotonic time in milliseconds since which the connection has had its responses and only waits for
+   * another request, or null. A new connection can take the place of an idle one.
+   */
+  readonly idleSinceMs: number | null
   /** Closes the connection if it has timed out. `nearLimit` is true when few connection slots are left. */
   closeIfTimedOut(nowMs: number, nearLimit: boolean): void
   /** Starts a graceful shutdown. */

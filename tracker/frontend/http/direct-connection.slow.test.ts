@@ -100,17 +100,19 @@ test('silent, slow, idle and oversized connections delay no other client, and ar
 })
 
 test('a connection without a socket counts against the limit of its address', async (t) => {
-  const { port, open, assertNothingLeaks } = await setUp(t)
+  const { port, open, count, assertNothingLeaks } = await setUp(t)
   const sockets = Array.from({ length: 25 }, () => open(request(0)))
   await Promise.all(sockets.map((socket) => once(socket, 'data')))
-  assert.match(await sendRaw(port, request(0, CLOSE)), /^HTTP\/1\.1 503 .*too many connections/s)
+  assert.equal(count('idleReplaced'), 0)
+  assert.match(await sendRaw(port, request(0, CLOSE)), /^HTTP\/1\.1 200/)
+  assert.equal(count('idleReplaced'), 1)
   for (const socket of sockets) socket.destroy()
   await assertNothingLeaks()
 })
 
 test('closes a rejected connection even if its client keeps sending', async (t) => {
   const { port, open, assertNothingLeaks } = await setUp(t)
-  const sockets = Array.from({ length: 25 }, () => open(request(0)))
+  const sockets = Array.from({ length: 25 }, () => open(`${request(0)}GET /`))
   await Promise.all(sockets.map((socket) => once(socket, 'data')))
   const rejected = connect({ port, host: '127.0.0.1', allowHalfOpen: true }).on('error', () => {})
   const sender = setInterval(() => rejected.write('x'), 20)

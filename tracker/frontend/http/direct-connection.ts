@@ -20,8 +20,8 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
   readonly isTrustedProxy: boolean
   readonly quota: AddressQuota
   private closeAfterResponse = false
-  /** Monotonic time of the response in milliseconds, or Infinity while it is pending. */
-  private idleSinceMs = Number.POSITIVE_INFINITY
+  /** Monotonic time of the response in milliseconds, or null while it is pending. */
+  idleSinceMs: number | null = null
   private readonly descriptor: Descriptor
   private readonly owner: ConnectionOwner
 
@@ -77,7 +77,7 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
   }
 
   closeIfTimedOut(nowMs: number, nearLimit: boolean): void {
-    if (nowMs - this.idleSinceMs < keepAliveTimeoutMs(nearLimit)) return
+    if (this.idleSinceMs === null || nowMs - this.idleSinceMs < keepAliveTimeoutMs(nearLimit)) return
     this.owner.httpCounters.connectionsTimedOut++
     this.close()
   }

@@ -115,6 +115,12 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     socket.on('close', this.onClose)
   }
 
+  get idleSinceMs(): number | null {
+    const hasRequest = this.responsePending || this.unprocessedInput !== '' || this.slowPathExchange !== null
+    const hasSentAll = this.hasSentAnyResponse && this.socket.writableLength === 0
+    return hasSentAll && !hasRequest ? this.lastActiveMs : null
+  }
+
   private readonly onData = (chunk: Buffer): void => {
     if (this.closing) {
       this.discardedBytes += chunk.length

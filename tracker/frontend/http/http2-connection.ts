@@ -100,6 +100,10 @@ export class Http2Connection {
     this.session.on('stream', (stream, fields) => this.onStream(stream, fields as Http2Headers))
   }
 
+  get idleSinceMs(): number | null {
+    return this.hasSentAnyResponse && this.openExchanges.size === 0 ? this.lastActiveMs : null
+  }
+
   /**
    * Handles a half-close by the client. Complete requests still get responses, and then the connection
    * closes. Incomplete requests and streaming responses are canceled, because they would never end.

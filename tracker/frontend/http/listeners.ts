@@ -1,5 +1,5 @@
-// Manages the listening sockets of the HTTP port. They are closed at the connection limit and reopened later.
-// A refused connection makes a client try its next tracker at once, whereas some clients stall for many
+// Manages the listening sockets of the HTTP port. They are closed while the port is full and no connection is
+// idle. A refused connection makes a client try its next tracker at once, whereas some clients stall for many
 // minutes after an accepted connection is reset.
 
 import { once } from 'node:events'

@@ -1,12 +1,9 @@
 // Fair scheduling for the HTTP port. It limits the work per event loop iteration, in total and per
-// address, and the connections per address. This keeps probes, the control API and other clients responsive
+// address. This keeps probes, the control API and other clients responsive
 // whatever one client sends. Work is measured in units rather than time: one small request is one unit.
 
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
-import { shrinkingShareOf } from '../../swarm/accounting/shrinking-share.ts'
 
-/** An address can open this many connections until the port is full. */
-const MIN_CONNECTIONS_PER_ADDRESS = 16
 /** Work budget of all connections per event loop iteration, about 10 ms. An announce costs 1 unit. */
 const MAX_WORK_PER_LOOP_ITERATION = 1024
 /** Work budget of one client address per event loop iteration. An announce costs 1 unit. */
@@ -25,9 +22,9 @@ export function workUnitsOf(requestBytes: number, responseBytes: number): number
   return 1 + (requestBytes >>> 9) + (responseBytes >>> 10)
 }
 
-/** Connection count and work budget of one client address (a /64 for IPv6). */
+/** Work budget of one client address (a /64 for IPv6). */
 export class AddressQuota {
-  /** Number of open connections from this client address. */
+  /** Number of open connections and WebSockets from this client address. */
   openConnections = 0
   private readonly workUnitsPerIteration: number
   private usedWorkUnits = 0
@@ -99,17 +96,11 @@ export class EventLoopWorkBudget {
 
 export class AddressQuotas {
   private readonly quotasByAddress = new Map<AddressKey, AddressQuota>()
-  private readonly maxConnections: number
   /** The quota shared by trusted proxies. It is unlimited, because a proxy represents many clients. */
   private readonly unlimitedProxyQuota = new AddressQuota(Number.POSITIVE_INFINITY)
 
-  /** `maxConnections` is the connection limit of all addresses together. */
-  constructor(maxConnections: number) {
-    this.maxConnections = maxConnections
-  }
-
   /**
-   * Returns the connection and work quota of a client address. A quota is stored only while the address has
+   * Returns the quota of a client address. A quota is stored only while the address has
    * open connections.
    */
   get(client: ClientAddress, trusted: boolean): AddressQuota {
@@ -117,19 +108,12 @@ export class AddressQuotas {
     return this.quotasByAddress.get(addressKeyOf(client)) ?? new AddressQuota(MAX_ADDRESS_WORK_PER_ITERATION)
   }
 
-  /** Returns the number of connections up to which an address may open more while `totalCount` are open. */
-  connectionLimitOf(quota: AddressQuota, totalCount: number): number {
-    return quota === this.unlimitedProxyQuota
-      ? Number.POSITIVE_INFINITY
-      : shrinkingShareOf(this.maxConnections, totalCount, MIN_CONNECTIONS_PER_ADDRESS)
-  }
-
-  countOpenedConnection(quota: AddressQuota, client: ClientAddress): void {
+  retain(quota: AddressQuota, client: ClientAddress): void {
     if (quota.openConnections++ === 0 && quota !== this.unlimitedProxyQuota)
       this.quotasByAddress.set(addressKeyOf(client), quota)
   }
 
-  countClosedConnection(quota: AddressQuota, client: ClientAddress): void {
+  release(quota: AddressQuota, client: ClientAddress): void {
     if (--quota.openConnections === 0 && quota !== this.unlimitedProxyQuota)
       this.quotasByAddress.delete(addressKeyOf(client))
   }

@@ -15,6 +15,7 @@ import {
 import type { RequestCounts } from '../../announce/counts.ts'
 import { DENIED_NETWORK, NO_CLIENT_ADDRESS } from '../../announce/outcomes.ts'
 import type { ShardClient } from '../../shard/forward/client.ts'
+import { ClientFilter } from '../../swarm/table/client-lists.ts'
 import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
@@ -26,6 +27,7 @@ import type { TrustedProxies } from '../../threads/trusted-proxies.ts'
 import { httpResponse } from './announce/responses.ts'
 import { HttpTracker } from './announce/tracker.ts'
 import type { ConnectionOwner, ProtocolUpgradeTarget, TrackedConnection } from './connection-owner.ts'
+import { ConnectionTable } from './connection-table.ts'
 import { DirectConnection } from './direct-connection.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Connection } from './http1-connection.ts'
@@ -48,9 +50,10 @@ import {
   workUnitsOf,
 } from './scheduling.ts'
 import { TlsHandshakeQueue } from './tls-handshakes.ts'
+import { WebSocketSlots } from './websocket-slots.ts'
 import {
-  UpgradedConnection,
   type WebSocketHandler,
+  type WebSocketRejecter,
   type WebSocketWorkBudget,
   webSocketPasskey,
 } from './websocket-upgrade.ts'
@@ -61,8 +64,8 @@ import {
 const TIMEOUT_CHECK_INTERVAL_MS = 50
 /** Maximum number of bytes buffered for all clients together: unread responses and unprocessed requests. */
 const MAX_TOTAL_BUFFERED_BYTES = 64 * 1024 * 1024
-/** Above this percentage of the connection limit, idle connections time out sooner. */
-const NEAR_CONNECTION_LIMIT_PERCENT = 75
+/** Above this share of the connection limit, idle connections time out sooner. */
+const NEAR_CONNECTION_LIMIT_SHARE = 0.75
 /**
  * Maximum number of concurrent connections that get a 503 for exceeding the per-address limit. Further ones
  * are closed at once.
@@ -70,10 +73,11 @@ const NEAR_CONNECTION_LIMIT_PERCENT = 75
 const MAX_CONCURRENT_503_REJECTIONS = 64
 /** How long a rejected client has to read its error response, in milliseconds. */
 const REJECTED_CLIENT_TIMEOUT_MS = 1000
-/** Timeout for a PROXY protocol header and for a TLS handshake, in milliseconds. */
-const PROXY_OR_TLS_SETUP_TIMEOUT_MS = 10_000
+/** Timeout for a PROXY protocol header, a TLS handshake and a rejected WebSocket, in milliseconds. */
+const HANDSHAKE_TIMEOUT_MS = 10_000
 /** How long HTTP/2 clients have to read their last responses at shutdown, in milliseconds. */
 const SHUTDOWN_GRACE_MS = 1000
+const DENIED_ORIGIN_REASON = "this page's origin is not in the tracker's setting allow-origins"
 
 export type HttpOptions = PageDataSources & {
   /** Addresses to listen on. */
@@ -87,7 +91,11 @@ export type HttpOptions = PageDataSources & {
   readonly requestTimeoutMs: number
   /** Maximum number of requests that wait for a leader. */
   readonly maxAwaitingLeader: number
+  /** Maximum number of connections other than WebSockets. */
   readonly maxConnections: number
+  readonly maxWebSockets: number
+  /** Maximum number of connections and WebSockets together. It must exceed `maxWebSockets`. */
+  readonly maxOpenFiles: number
   /** The value of `--batch-delay`. If absent, nothing is delayed. */
   readonly batchDelayMs?: number
   /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
@@ -110,6 +118,8 @@ export type HttpOptions = PageDataSources & {
   readonly onError?: (error: unknown) => void
   /** If absent, WebSockets are not supported. */
   readonly webSockets?: WebSocketHandler
+  /** Required with `webSockets`. */
+  readonly rejectWebSocket?: WebSocketRejecter
   /** Access to the other shards. If absent, this shard must own every torrent. */
   readonly shards?: ShardClient
   /** If absent or null, TLS is disabled. */
@@ -153,6 +163,9 @@ export type HttpFrontEnd = {
   readonly listenerFailure: Promise<Error>
 }
 
+/** A socket that the WebSocket handler owns. `origin` is '' if the request had no such header. */
+type OpenWebSocket = { readonly socket: Socket; readonly client: ClientAddress; readonly origin: string }
+
 export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
   const front = new FrontEnd(options)
   await front.listen()
@@ -171,9 +184,10 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly router: Router = new Router(this)
   readonly pageDataSources: ConnectionOwner['pageDataSources']
   private readonly listeners: Listeners
-  private readonly addressQuotas: AddressQuotas
+  private readonly addressQuotas = new AddressQuotas()
   private readonly tlsHandshakeQueue = new TlsHandshakeQueue()
-  private readonly connections = new Set<TrackedConnection>()
+  private readonly connections: ConnectionTable
+  private readonly webSockets: WebSocketSlots<OpenWebSocket>
   private readonly tlsAcceptor: TlsAcceptor | null
   readonly rpc: RpcHandler
   /** Connections that used up their work budget and resume in the next event loop iteration, oldest first. */
@@ -184,6 +198,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private timeoutCheckTimer: PeriodicClientSweeper | undefined
   private lastConnectionCheckMs = 0
   private readonly deniedNetworks: DeniedNetworks
+  private readonly clientFilter: ClientFilter
+  /** The list of origins against which the open WebSockets were last checked. */
+  private checkedOrigins = ''
   private iterationEndScheduled = false
   private stopped = false
 
@@ -191,13 +208,22 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.options = options
     this.servingState = new SharedReplicaState(options.servingState)
     this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
-    this.addressQuotas = new AddressQuotas(options.maxConnections)
+    this.connections = new ConnectionTable(
+      this.addressQuotas,
+      () => Math.min(options.maxConnections, options.maxOpenFiles - this.webSockets.size),
+      () => this.httpCounters.idleReplaced++,
+    )
+    this.webSockets = new WebSocketSlots(options.maxWebSockets, ({ socket }) => {
+      this.httpCounters.webSocketsEvicted++
+      socket.destroy()
+    })
     this.listeners = new Listeners(options.hosts, options.port, this, options.batchDelayMs)
     this.listenerFailure = new Promise((resolve) => {
       this.reportListenerFailure = resolve
     })
     const store = new Store(options.store)
     this.deniedNetworks = new DeniedNetworks(store)
+    this.clientFilter = new ClientFilter(store.control)
     this.tracker = new HttpTracker({
       ...options,
       store,
@@ -280,7 +306,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       fastPathParser.tryParseRequest(input, 0) &&
       fastPathParser.nextRequestOffset === input.length &&
       !this.isDenied(source) &&
-      !this.isAtAddressLimit(quota) &&
+      !this.connections.isAtAddressLimit(source) &&
       this.workBudget.hasBudgetLeftFor(quota)
     ) {
       this.httpCounters.connections++
@@ -321,9 +347,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * connection counts against that address's connection limit.
    */
   private readProxyHeader(socket: Socket, client: ClientAddress): void {
-    const quota = this.addressQuotas.get(client, true)
-    this.addressQuotas.countOpenedConnection(quota, client)
-    const waiting = this.trackHandshake(socket, client, quota)
+    const waiting = this.trackHandshake(socket, client, this.addressQuotas.get(client, true))
     socket.on('error', () => socket.destroy())
     readProxyPreamble(socket, (preamble) => {
       this.onClosed(waiting)
@@ -339,13 +363,19 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /** Tracks a connection that has no protocol handler yet, and closes it after a timeout. */
-  private trackHandshake(socket: Socket, client: ClientAddress, quota: AddressQuota): TrackedConnection {
+  private trackHandshake(
+    socket: Socket,
+    client: ClientAddress,
+    quota: AddressQuota,
+    isIdle = false,
+  ): TrackedConnection {
     const since = monotonicMs()
     const close = (): void => void socket.destroy()
     const closeIfTimedOut = (nowMs: number): void => {
-      if (nowMs - since > PROXY_OR_TLS_SETUP_TIMEOUT_MS) close()
+      if (nowMs - since > HANDSHAKE_TIMEOUT_MS) close()
     }
-    const tracked: TrackedConnection = { client, quota, closeIfTimedOut, shutdown: close, close }
+    const idleSinceMs = isIdle ? since : null
+    const tracked: TrackedConnection = { client, quota, idleSinceMs, closeIfTimedOut, shutdown: close, close }
     this.connections.add(tracked)
     return tracked
   }
@@ -354,7 +384,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const quota = this.addressQuotas.get(client, isTrustedProxy)
     const source = { client, isTrustedProxy, quota, usesTls: false }
     if (this.isDenied(source)) this.resetDeniedConnection(socket)
-    else if (this.isAtAddressLimit(quota)) this.rejectOverPerIpLimit(socket)
+    else if (!this.connections.tryMakeRoomFor(source)) this.rejectOverPerIpLimit(socket)
     else this.addConnection(new Http1Connection(socket, source, this, monotonicMs()))
   }
 
@@ -376,16 +406,11 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return client
   }
 
-  private isAtAddressLimit(quota: AddressQuota): boolean {
-    return quota.openConnections >= this.addressQuotas.connectionLimitOf(quota, this.connections.size)
-  }
-
   addConnection(connection: TrackedConnection): void {
-    this.addressQuotas.countOpenedConnection(connection.quota, connection.client)
     this.connections.add(connection)
     // At the connection limit, stop listening only after this event loop iteration. Closing the listener now
     // would reset the connections in the kernel's accept queue.
-    if (this.connections.size >= this.options.maxConnections) setImmediate(this.stopListeningIfAtLimit)
+    if (this.connections.usedShare >= 1) setImmediate(this.makeRoomOrStopListening)
   }
 
   /** Resets a connection from a denied network without a response. */
@@ -395,8 +420,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     socket.resetAndDestroy()
   }
 
-  private readonly stopListeningIfAtLimit = (): void => {
-    if (this.connections.size >= this.options.maxConnections) this.refuseConnections()
+  private readonly makeRoomOrStopListening = (): void => {
+    if (!this.listeners.isRefusingConnections && !this.connections.tryMakeRoom()) this.refuseConnections()
   }
 
   refuseConnections(): void {
@@ -413,7 +438,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
     this.rejectingCount++
     socket.once('close', () => this.rejectingCount--)
-    this.tracker.setConnectionLimitResponse()
+    this.tracker.setConnectionLimitResponse('too many connections from your address')
     this.sendFailureAndClose(socket)
   }
 
@@ -468,40 +493,65 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /**
-   * Passes an upgraded socket to the WebSocket handler. Behind a trusted proxy, the socket also counts
-   * against the connection limit of the X-Forwarded-For address.
+   * Passes an upgraded socket to the WebSocket handler, or rejects it. Behind a trusted proxy, the limits of
+   * the X-Forwarded-For address apply.
    */
   private upgradeToWebSocket(
-    { client, quota }: ConnectionSource,
+    source: ConnectionSource,
     socket: Socket,
     head: RequestHead,
     rest: string,
   ): void {
-    const found = this.clientOf(client, headerValue(head.headerFields, 'x-forwarded-for'), true)
-    const forwarded = this.isTrusted(client) ? found : null
-    const forwardedQuota = forwarded === null ? null : this.addressQuotas.get(forwarded, false)
-    const upgraded = new UpgradedConnection(socket, quota, client, (closed) => {
-      if (forwardedQuota !== null) this.addressQuotas.countClosedConnection(forwardedQuota, forwarded!)
-      this.onClosed(closed)
-    })
-    this.connections.add(upgraded)
-    if (forwardedQuota !== null) this.addressQuotas.countOpenedConnection(forwardedQuota, forwarded!)
+    const { tracker, httpCounters, webSockets } = this
+    const isForwarded = this.isTrusted(source.client)
+    const client = this.clientOf(source.client, headerValue(head.headerFields, 'x-forwarded-for'), true)
     // The connection is the proxy's, and a reset would make the proxy avoid this replica.
-    if (found === null || (forwarded !== null && this.deniedNetworks.has(forwarded.v6, forwarded.words))) {
-      this.tracker.setRejectionResponse(found === null ? NO_CLIENT_ADDRESS : DENIED_NETWORK)
-      this.sendFailureAndClose(socket)
-    } else if (
-      forwardedQuota !== null &&
-      forwardedQuota.openConnections >
-        this.addressQuotas.connectionLimitOf(forwardedQuota, this.connections.size - 1)
-    )
-      this.rejectOverPerIpLimit(socket)
-    else {
-      this.httpCounters.webSockets++
-      const request = { ...head, passkey: webSocketPasskey(head) }
-      const share = this.webSocketWorkBudgetOf(forwardedQuota ?? quota, forwarded ?? client)
-      this.options.webSockets!(socket, request, Buffer.from(rest, 'latin1'), share)
+    if (client === null || (isForwarded && this.deniedNetworks.has(client.v6, client.words))) {
+      tracker.setRejectionResponse(client === null ? NO_CLIENT_ADDRESS : DENIED_NETWORK)
+      this.sendFailureAndClose(this.trackRejected(socket, source))
+      return
     }
+    const webSocket = { socket, client, origin: headerValue(head.headerFields, 'origin') }
+    const input = Buffer.from(rest, 'latin1')
+    if (this.clientFilter.rejectsOrigin(webSocket.origin)) {
+      httpCounters.deniedOrigin++
+      this.options.rejectWebSocket!(this.trackRejected(socket, source), head, input, DENIED_ORIGIN_REASON)
+    } else if (!webSockets.tryAcquire(webSocket)) {
+      httpCounters.webSocketsRefused++
+      tracker.setConnectionLimitResponse(
+        `this replica holds its limit of ${webSockets.capacity} WebSockets (--max-websockets)`,
+      )
+      this.sendFailureAndClose(this.trackRejected(socket, source))
+    } else {
+      httpCounters.webSockets++
+      const quota = this.addressQuotas.get(client, false)
+      this.addressQuotas.retain(quota, client)
+      socket.once('close', () => {
+        this.addressQuotas.release(quota, client)
+        webSockets.release(webSocket)
+      })
+      const request = { ...head, passkey: webSocketPasskey(head) }
+      this.options.webSockets!(socket, request, input, this.webSocketWorkBudgetOf(quota, client))
+    }
+  }
+
+  /**
+   * Counts a rejected WebSocket as an idle connection, so that it keeps no client out. Returns the socket.
+   */
+  private trackRejected(socket: Socket, { client, quota }: ConnectionSource): Socket {
+    const tracked = this.trackHandshake(socket, client, quota, true)
+    return socket.once('close', () => this.onClosed(tracked))
+  }
+
+  private closeWebSocketsOfDeniedOrigins(): void {
+    const { allowedOrigins } = this.clientFilter
+    if (allowedOrigins === this.checkedOrigins) return
+    this.checkedOrigins = allowedOrigins
+    for (const { socket, origin } of this.webSockets)
+      if (this.clientFilter.rejectsOrigin(origin)) {
+        this.httpCounters.deniedOrigin++
+        socket.destroy()
+      }
   }
 
   private webSocketWorkBudgetOf(quota: AddressQuota, clientAddress: ClientAddress): WebSocketWorkBudget {
@@ -525,7 +575,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
 
   onClosed(connection: TrackedConnection): void {
     this.connections.delete(connection)
-    this.addressQuotas.countClosedConnection(connection.quota, connection.client)
     this.resumeAccepting()
   }
 
@@ -534,10 +583,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * listener from reopening for every closed connection.
    */
   private resumeAccepting(): void {
-    if (!this.listeners.isRefusingConnections) return
-    const { maxConnections } = this.options
-    const spare = Math.max(1, maxConnections >> 6)
-    if (!this.stopped && this.connections.size <= maxConnections - spare)
+    if (this.listeners.isRefusingConnections && !this.stopped && this.connections.hasSpareRoom)
       void this.listeners.resumeListening()
   }
 
@@ -605,16 +651,18 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   private closeTimedOutConnections(now: number): void {
     this.lastConnectionCheckMs = now
     this.deniedNetworks.reloadIfChanged()
-    const nearLimit =
-      this.connections.size * 100 > this.options.maxConnections * NEAR_CONNECTION_LIMIT_PERCENT
+    this.closeWebSocketsOfDeniedOrigins()
+    const nearLimit = this.connections.usedShare > NEAR_CONNECTION_LIMIT_SHARE
     for (const connection of this.connections) connection.closeIfTimedOut(now, nearLimit)
+    if (this.listeners.isRefusingConnections) this.connections.closeIdleUntilSpareRoom()
     this.resumeAccepting()
   }
 
   counters(): Record<string, number> {
     return {
       ...this.httpCounters,
-      connectionsNow: this.connections.size,
+      connectionsNow: this.connections.size + this.webSockets.size,
+      maxWebSocketsNow: this.webSockets.capacity,
       refusingNow: Number(this.listeners.isRefusingConnections),
       callsNow: this.rpc.callsInFlight,
       pendingNow: this.tracker.pendingChanges.usedSlotCount,
@@ -648,6 +696,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     )
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))
     for (const connection of this.connections) connection.close()
+    for (const { socket } of this.webSockets) socket.destroy()
     this.listeners.poller?.close()
     await new Promise((resolve) => setImmediate(resolve))
   }

@@ -52,9 +52,10 @@ test('passes the bytes that follow an upgrade request to the WebSocket handler, 
   await waitUntil(() => front.counters().connectionsNow === 0)
 })
 
-test('accepts a WebTorrent client at the root path', async (t) => {
+test("accepts a WebTorrent client at the root path and at PeerTube's", async (t) => {
   const { sendAndRead } = await setUpWebSockets(t)
-  assert.match((await sendAndRead(upgradeRequest('', '/'))).reply, /^HTTP\/1\.1 101/)
+  for (const path of ['/', '/tracker/socket'])
+    assert.match((await sendAndRead(upgradeRequest('', path))).reply, /^HTTP\/1\.1 101/)
 })
 
 test('treats an upgrade as an ordinary request without a WebSocket handler or on another path', async (t) => {
@@ -65,16 +66,34 @@ test('treats an upgrade as an ordinary request without a WebSocket handler or on
   assert.deepEqual(handedOff, [])
 })
 
-test('behind a trusted proxy, limits WebSockets per forwarded address and rejects a missing address', async (t) => {
-  const { sendAndRead, front } = await setUpWebSockets(t, { trustedProxies: ['127.0.0.1'] })
+test('behind a trusted proxy, shares WebSockets among forwarded addresses and rejects a missing address', async (t) => {
+  const { sendAndRead, front } = await setUpWebSockets(t, {
+    trustedProxies: ['127.0.0.1'],
+    maxWebSockets: 30,
+  })
   const from = (address: string) => sendAndRead(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
-  // One address may open 25 connections, a quarter of this test's limit of 100.
-  for (let i = 0; i < 25; i++) assert.match((await from('8.8.8.8')).reply, /101/)
-  assert.match((await from('8.8.8.8')).reply, /^HTTP\/1\.1 503 .*too many connections from your address/s)
-  const other = await from('8.8.4.4')
-  assert.match(other.reply, /101/)
+  for (let i = 0; i < 29; i++) assert.match((await from('8.8.8.8')).reply, /101/)
+  const newest = await from('8.8.8.8')
+  assert.match((await from('8.8.8.8')).reply, /^HTTP\/1\.1 503 .*30 WebSockets \(--max-websockets\)/s)
+  assert.match((await from('8.8.4.4')).reply, /101/)
+  await waitUntil(() => newest.socket.closed)
   assert.match((await sendAndRead(upgradeRequest())).reply, /X-Forwarded-For/)
-  assert.equal(front.counters().webSockets, 26)
+  assert.partialDeepStrictEqual(front.counters(), {
+    webSockets: 31,
+    webSocketsRefused: 1,
+    webSocketsEvicted: 1,
+  })
+})
+
+test('WebSockets do not count against the limits on HTTP connections, but use their open files', async (t) => {
+  const limits = { maxConnections: 20, maxWebSockets: 30, maxOpenFiles: 34 }
+  const { sendAndRead, front } = await setUpWebSockets(t, limits)
+  for (let i = 0; i < 30; i++) assert.match((await sendAndRead(upgradeRequest())).reply, /101/)
+  for (let i = 0; i < 10; i++) {
+    assert.match((await sendAndRead(upgradeRequest())).reply, /^HTTP\/1\.1 503/)
+    assert.match((await sendAndRead(rawGetRequest('/livez'))).reply, /^HTTP\/1\.1 200/)
+    assert.ok(front.counters().connectionsNow! <= limits.maxOpenFiles)
+  }
 })
 
 test('finds the client of a WebSocket behind an HTTP proxy and a TCP balancer', async (t) => {

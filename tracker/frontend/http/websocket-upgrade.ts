@@ -1,11 +1,10 @@
-// Tracks connections that were upgraded to WebSockets. The WebSocket handler owns the socket, but it counts
-// against this port's connection limits until it closes, so that all clients of the port share one limit.
+// Recognizes requests for a WebSocket, and defines how the HTTP server hands their sockets over.
 
 import type { Socket } from 'node:net'
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { RequestHead } from './request/messages.ts'
 import { matchTrackerRoute } from './routes.ts'
-import type { AddressQuota, Schedulable } from './scheduling.ts'
+import type { Schedulable } from './scheduling.ts'
 
 /**
  * Lets a WebSocket use the work budget that its client address has per event loop iteration.
@@ -27,10 +26,16 @@ export type WebSocketHandler = (
   share: WebSocketWorkBudget,
 ) => void
 
-/** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on `/` or the announce path. */
+/** Takes over the socket of a page that is not served, and tells it the reason. */
+export type WebSocketRejecter = (socket: Socket, request: RequestHead, rest: Buffer, reason: string) => void
+
+/** The paths of WebSockets other than those of announces. PeerTube's player uses the second. */
+const WEBSOCKET_PATHS = ['/', '/tracker/socket']
+
+/** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on a path of the tracker. */
 export function isWebSocketUpgrade({ path, headerFields }: RequestHead): boolean {
   return (
-    (path === '/' || matchTrackerRoute(path)?.name === 'announce') &&
+    (WEBSOCKET_PATHS.includes(path) || matchTrackerRoute(path)?.name === 'announce') &&
     headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
   )
 }
@@ -40,31 +45,4 @@ export function webSocketPasskey({ path, query }: RequestHead): string | null {
   const parameters = new URLSearchParams(query)
   const route = matchTrackerRoute(path)
   return route?.passkey ?? parameters.get('t') ?? parameters.get('passkey')
-}
-
-export class UpgradedConnection {
-  readonly quota: AddressQuota
-  readonly client: ClientAddress
-  private readonly socket: Socket
-
-  constructor(
-    socket: Socket,
-    quota: AddressQuota,
-    client: ClientAddress,
-    onClose: (connection: UpgradedConnection) => void,
-  ) {
-    this.socket = socket
-    this.quota = quota
-    this.client = client
-    socket.once('close', () => onClose(this))
-  }
-
-  /** Does nothing, because the WebSocket handler is responsible for timeouts and shutdown. */
-  closeIfTimedOut(): void {}
-
-  shutdown(): void {}
-
-  close(): void {
-    this.socket.destroy()
-  }
 }

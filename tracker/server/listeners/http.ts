@@ -11,6 +11,7 @@ import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/h
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { trackerRpcHandlerFactory } from '../../frontend/rpc/tracker-service.ts'
+import { rejectWebSocket } from '../../frontend/ws/connection/rejection.ts'
 import { startWebFrontEnd } from '../../frontend/ws/front-end.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
@@ -107,6 +108,7 @@ export async function openHttp(
       }),
       webUiFile,
       webSockets: web.upgrade,
+      rejectWebSocket,
       onError: (err) => log.error({ err }, 'an HTTP request failed'),
     })
   // Another socket can get a port that the system has picked, once the startup server has closed it.

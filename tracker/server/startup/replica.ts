@@ -30,6 +30,7 @@ import {
   listenHostsOf,
   udpOptionsOf,
   udpWarnings,
+  webSocketWarnings,
 } from '../components.ts'
 import { openHttp } from '../listeners/http.ts'
 import { startStatusReporter } from '../stats/report.ts'
@@ -184,6 +185,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
     ...networkKey.warnings,
     ...healthListener.warnings,
     ...udpWarnings(config, udp),
+    ...webSocketWarnings(config),
     ...clusterSettingWarnings(config, sources, store),
   ]
   return {
@@ -214,7 +216,7 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   const shardOperations = createShardOperations(store, shared.shards.channels, report.status)
   // HTTP and WebSocket run on the main thread and serve announces, the web UI and probes.
   const limits = {
-    ...httpLimitsOf(config),
+    ...httpLimitsOf(config, store.capacity.memoryMiB),
     port: httpPort,
     udpPort: udp.ports.udp,
     ...forMainThread,

@@ -190,6 +190,7 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     (f) => f.httpCounters.connectionsNow ?? 0,
   ),
   defineGauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.webSocketCounters.socketsNow ?? 0),
+  defineGauge('skep_max_websockets', 'Limit on WebSockets', (f) => f.httpCounters.maxWebSocketsNow ?? 0),
   defineGauge(
     'skep_health',
     '1 for the health of the whole deployment as this replica sees it, 0 for the other states',

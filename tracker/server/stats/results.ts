@@ -107,6 +107,7 @@ const RULES: readonly ((facts: Facts) => ReplicaFault | null)[] = [
   slowDisk,
   fullTable,
   fullHttpPort,
+  fullWebSocketSlots,
   fullWebTorrentCapacity,
   fullAccounting,
   failingRequests,
@@ -145,6 +146,10 @@ function fullHttpPort({ recent, counters }: Facts): ReplicaFault | null {
   return counters.http?.refusingNow || recent.portFull > 0 ? 'http_full' : null
 }
 
+function fullWebSocketSlots({ recent }: Facts): ReplicaFault | null {
+  return recent.webSocketsFull > 0 ? 'websockets_full' : null
+}
+
 function fullWebTorrentCapacity({ recent }: Facts): ReplicaFault | null {
   return recent.webFull > 0 ? 'webtorrent_full' : null
 }
@@ -179,6 +184,7 @@ function sampleOf(counters: ResultCounters, store: Store, status: ReplicaStatus)
     webFull: webSocket?.refusedFull ?? 0,
     uncredited: store.readCounter('accounts_refused_full'),
     portFull: http?.connectionsRefused ?? 0,
+    webSocketsFull: (http?.webSocketsRefused ?? 0) + (http?.webSocketsEvicted ?? 0),
   }
 }
 

@@ -34,7 +34,7 @@ export const CONFIGURATION = defineRecord({
   ...SETTINGS.fields,
   /** A new setting takes its words from here, so that no other field moves. */
   spareWords: words(16),
-  /** 0 if both client lists are empty (table/client-lists.ts). */
+  /** 0 if all client lists are empty (table/client-lists.ts). */
   clientListsChecksum: int32,
   /** The keys of UDP connection IDs (credentials/connection-id.ts). */
   connectionIdKey: words(2),
@@ -150,8 +150,8 @@ export const CONTROL = defineRecord({
   networksSeqlock: int32,
   areNetworksDenied: flag,
   networksRevision: uint32,
-  /** The texts of both client lists, padded with zeros (table/client-lists.ts). */
-  clientLists: words(900),
+  /** The texts of the client lists, padded with zeros (table/client-lists.ts). */
+  clientLists: words(1150),
 
   /** A seqlock of the credentials and the signing keys. Accounting does not change it. */
   credentialsRevision: int32,

@@ -60,7 +60,7 @@ const configPartSchema = v.variant('action', [
   v.object({
     action: v.literal('config'),
     controlWords: v.pipe(v.array(word), v.length(CONFIGURATION.wordCount)),
-    clientLists: v.strictTuple([text, text]),
+    clientLists: v.strictTuple([text, text, text]),
   }),
 ])
 export type ConfigPart = Message<typeof configPartSchema>

@@ -1,21 +1,35 @@
-// The allow list and the deny list of clients. Each is a setting with comma-separated peer_id prefixes
-// (BEP 20). The control block holds their text, and a checksum of it among the other settings.
+// The lists that decide which clients are served. Each is a setting with comma-separated entries. The allow
+// list and the deny list of clients have peer_id prefixes (BEP 20), and a third list has the origins of web
+// pages. The control block holds their text, and a checksum of it among the other settings.
 
+import { isValidOriginEntry, matchesOrigin } from '@skep/wire/tracker/origins.ts'
 import { CONTROL, type Control } from '../records/control.ts'
 
 const MAX_CLIENT_LIST_CHARS = 1800
+const MAX_ORIGIN_LIST_CHARS = 1000
 
-type ClientLists = readonly [allowed: string, denied: string]
+type ClientLists = readonly [allowed: string, denied: string, origins: string]
 
-/** Returns why `list` is not a valid list, or null. */
+/** Returns why `list` is not a valid list of prefixes, or null. */
 export function findClientListError(list: unknown): string | null {
   if (typeof list !== 'string') return 'must be text'
   if (list.length > MAX_CLIENT_LIST_CHARS)
     return `has ${list.length} characters, but the maximum is ${MAX_CLIENT_LIST_CHARS}; use shorter prefixes`
-  const invalid = prefixesOf(list).find((prefix) => !/^[!-~]{1,20}$/.test(prefix))
+  const invalid = entriesOf(list).find((prefix) => !/^[!-~]{1,20}$/.test(prefix))
   return invalid === undefined
     ? null
     : `has the prefix ${JSON.stringify(invalid)}, but each needs 1 to 20 visible ASCII characters, as in -qB,-TR4`
+}
+
+/** Returns why `list` is not a valid list of origins, or null. */
+export function findOriginListError(list: unknown): string | null {
+  if (typeof list !== 'string') return 'must be text'
+  if (list.length > MAX_ORIGIN_LIST_CHARS)
+    return `has ${list.length} characters, but the maximum is ${MAX_ORIGIN_LIST_CHARS}; use entries such as https://*.example.org`
+  const invalid = entriesOf(list).find((entry) => !isValidOriginEntry(entry))
+  return invalid === undefined
+    ? null
+    : `has the entry ${JSON.stringify(invalid)}, but each must be a lowercase origin without a path or a default port, as in https://example.org,https://*.example.org`
 }
 
 export function hasClientLists(control: Control): boolean {
@@ -23,14 +37,13 @@ export function hasClientLists(control: Control): boolean {
 }
 
 export function readClientLists(control: Control): ClientLists {
-  if (!hasClientLists(control)) return ['', '']
+  if (!hasClientLists(control)) return ['', '', '']
   const read = (list: number): string => textOf(control, list).toString('latin1').replaceAll('\0', '')
-  return [read(0), read(1)]
+  return [read(0), read(1), read(2)]
 }
 
 export function writeClientLists(control: Control, lists: ClientLists): void {
-  for (const [i, list] of lists.entries())
-    textOf(control, i).write(list.padEnd(MAX_CLIENT_LIST_CHARS, '\0'), 'latin1')
+  for (const [i, list] of lists.entries()) textOf(control, i).fill(0).write(list, 'latin1')
   Atomics.store(control.memory.words, CONTROL.offsets.clientListsChecksum, checksumOf(lists))
 }
 
@@ -40,6 +53,7 @@ export class ClientFilter {
   private checksum = 0
   private allowed: readonly string[] = []
   private denied: readonly string[] = []
+  private origins: readonly string[] = []
 
   constructor(control: Control) {
     this.control = control
@@ -52,14 +66,31 @@ export class ClientFilter {
     return hasPrefix(words, at, denied) || (allowed.length > 0 && !hasPrefix(words, at, allowed))
   }
 
+  /** The text of the list of origins. */
+  get allowedOrigins(): string {
+    return this.currentOrigins().join()
+  }
+
+  /** True if `origin` is missing from a list that has entries. Programs send no origin, which is ''. */
+  rejectsOrigin(origin: string): boolean {
+    const origins = this.currentOrigins()
+    return origin !== '' && origins.length > 0 && !origins.some((entry) => matchesOrigin(entry, origin))
+  }
+
+  private currentOrigins(): readonly string[] {
+    if (this.control.clientListsChecksum !== this.checksum) this.reload()
+    return this.origins
+  }
+
   private reload(): void {
     const lists = readClientLists(this.control)
     const checksum = checksumOf(lists)
     // The previous lists stay in effect while the new ones are being written.
     if (checksum !== this.control.clientListsChecksum) return
     this.checksum = checksum
-    this.allowed = prefixesOf(lists[0])
-    this.denied = prefixesOf(lists[1])
+    this.allowed = entriesOf(lists[0])
+    this.denied = entriesOf(lists[1])
+    this.origins = entriesOf(lists[2])
   }
 }
 
@@ -73,19 +104,17 @@ function hasPrefix(words: Int32Array, at: number, prefixes: readonly string[]): 
   return false
 }
 
-function prefixesOf(list: string): string[] {
+function entriesOf(list: string): string[] {
   return list === '' ? [] : list.split(',')
 }
 
+/** The last list has the rest of the field, which is `MAX_ORIGIN_LIST_CHARS` long. */
 function textOf({ clientLists }: Control, list: number): Buffer {
-  return Buffer.from(
-    clientLists.buffer,
-    clientLists.byteOffset + list * MAX_CLIENT_LIST_CHARS,
-    MAX_CLIENT_LIST_CHARS,
-  )
+  const all = Buffer.from(clientLists.buffer, clientLists.byteOffset, clientLists.byteLength)
+  return all.subarray(list * MAX_CLIENT_LIST_CHARS, (list + 1) * MAX_CLIENT_LIST_CHARS)
 }
 
-/** Returns the FNV-1a hash of the lists, or 0 if both are empty. */
+/** Returns the FNV-1a hash of the lists, or 0 if all are empty. */
 function checksumOf(lists: ClientLists): number {
   if (lists.join('') === '') return 0
   return (

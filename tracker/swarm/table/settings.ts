@@ -9,7 +9,12 @@ import {
   PUBLISH_MODES,
   SETTINGS,
 } from '../records/control.ts'
-import { findClientListError, readClientLists, writeClientLists } from './client-lists.ts'
+import {
+  findClientListError,
+  findOriginListError,
+  readClientLists,
+  writeClientLists,
+} from './client-lists.ts'
 
 export type Settings = {
   /** Announce interval under normal load, in seconds. */
@@ -40,6 +45,8 @@ export type Settings = {
   /** Comma-separated peer_id prefixes (client-lists.ts). */
   readonly allowClients?: string
   readonly denyClients?: string
+  /** Comma-separated origins of the only web pages that may open WebSockets. */
+  readonly allowOrigins?: string
 }
 
 export const DEFAULT_SETTINGS: Settings = {
@@ -79,13 +86,15 @@ export function validateSettings(settings: Settings): string | null {
     const error = findClientListError(settings[name] ?? '')
     if (error !== null) return `${name} ${error}`
   }
+  const originsError = findOriginListError(settings.allowOrigins ?? '')
+  if (originsError !== null) return `allowOrigins ${originsError}`
   return null
 }
 
 export function readSettings(control: Control): Settings {
   const { intervalSeconds, intervalMaxSeconds, numwantDefault, numwantMax, allowPrivate, publish, passkeys } =
     control
-  const [allowClients, denyClients] = readClientLists(control)
+  const [allowClients, denyClients, allowOrigins] = readClientLists(control)
   return {
     intervalSeconds,
     intervalMaxSeconds,
@@ -98,11 +107,16 @@ export function readSettings(control: Control): Settings {
     ...(control.hideOwnPeers && { hideOwnPeers: true }),
     ...(allowClients !== '' && { allowClients }),
     ...(denyClients !== '' && { denyClients }),
+    ...(allowOrigins !== '' && { allowOrigins }),
   }
 }
 
 export function writeSettings(control: Control, settings: Settings): void {
-  writeClientLists(control, [settings.allowClients ?? '', settings.denyClients ?? ''])
+  writeClientLists(control, [
+    settings.allowClients ?? '',
+    settings.denyClients ?? '',
+    settings.allowOrigins ?? '',
+  ])
   for (const name of Object.keys(SETTINGS.fields) as (keyof Settings)[])
     Reflect.set(control, name, settings[name])
 }

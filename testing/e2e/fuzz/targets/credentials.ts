@@ -19,6 +19,7 @@ import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
 import {
   ClientFilter,
   findClientListError,
+  findOriginListError,
   writeClientLists,
 } from '@skep/tracker/swarm/table/client-lists.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
@@ -143,11 +144,20 @@ function siteTargets(): FuzzTarget[] {
       const list = mutateText(random, '-qB,-TR3000-,A2', MAX_URL_LENGTH)
       keep(list)
       if (findClientListError(list) !== null) return
-      writeClientLists(store.control, ['', list])
+      writeClientLists(store.control, ['', list, ''])
       const peerId = random.pick(['-qB5000-', '-TR3000-', 'A2-1-36-']).padEnd(20, 'x')
       const isListed = list !== '' && list.split(',').some((prefix) => peerId.startsWith(prefix))
       if (filter.rejects(new Int32Array(new TextEncoder().encode(peerId).buffer), 0) !== isListed)
         throw new Error('the filter disagrees with its list')
+    }),
+    defineTarget('origin lists', (random, keep) => {
+      const list = mutateText(random, 'https://a.example,https://*.b.example:8443', MAX_URL_LENGTH)
+      keep(list)
+      if (list === '' || findOriginListError(list) !== null) return
+      writeClientLists(store.control, ['', '', list])
+      if (list.split(',').some((entry) => filter.rejectsOrigin(entry.replace('*', 'www'))))
+        throw new Error('the filter rejects an origin of its list')
+      if (!filter.rejectsOrigin('null')) throw new Error('the filter allows an opaque origin')
     }),
   ]
 }

@@ -479,9 +479,9 @@ export class HttpTracker {
     this.encodeFailure(outcome)
   }
 
-  /** Sets the failure response for an address that is over its connection limit. */
-  setConnectionLimitResponse(): void {
-    this.setFailureResponse(outcomes.BUSY, 'too many connections from your address')
+  /** Sets the failure response for a connection that is over a limit. */
+  setConnectionLimitResponse(reason: string): void {
+    this.setFailureResponse(outcomes.BUSY, reason)
   }
 
   private encodeSuccess(outcome: Outcome, body: string): PipelineResult {

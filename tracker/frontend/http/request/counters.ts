@@ -8,9 +8,10 @@ export const HTTP_COUNTER_HELP = {
   connectionsDirect:
     'Connections whose first request was served without a Node.js socket, which takes less CPU',
   connectionsRefused:
-    'Times that the server stopped listening because it reached --max-http-connections or ran out of file descriptors',
+    'Times that the server stopped listening because it reached --max-http-connections without an idle connection, or ran out of file descriptors',
   connectionsOverIpLimit: 'Connections rejected with 503 because their IP address had too many open',
   deniedNetwork: 'Connections and proxied WebSockets rejected because their network is denied',
+  idleReplaced: 'Idle connections closed to make room for new ones',
   connectionsTimedOut: 'Connections closed for being idle or sending an incomplete request',
   backpressure: 'Times that a connection was paused because its client did not read the responses',
   bufferLimitExceeded:
@@ -20,6 +21,9 @@ export const HTTP_COUNTER_HELP = {
   sessions: 'HTTP/2 connections',
   sessionsTimedOut: 'HTTP/2 connections closed for being idle or not reading responses',
   webSockets: 'Connections upgraded to WebSocket',
+  webSocketsRefused: 'WebSockets rejected with 503 at --max-websockets',
+  webSocketsEvicted: 'WebSockets closed at --max-websockets to make room for a client with fewer',
+  deniedOrigin: 'WebSockets rejected or closed because their origin is not in the setting allow-origins',
   tls: 'TLS connections',
   tlsFailed:
     'Connections that ended with a TLS error, usually because the client does not trust the certificate',

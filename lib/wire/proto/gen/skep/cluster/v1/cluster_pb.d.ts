@@ -876,7 +876,7 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
 
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
-   * table_full, http_full, webtorrent_full, accounting_full, overloaded or requests_failing.
+   * table_full, http_full, websockets_full, webtorrent_full, accounting_full, overloaded or requests_failing.
    * Empty if it fails none.
    *
    * @generated from field: string fault = 22;
@@ -1049,7 +1049,7 @@ export declare type MemberJson = {
 
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
-   * table_full, http_full, webtorrent_full, accounting_full, overloaded or requests_failing.
+   * table_full, http_full, websockets_full, webtorrent_full, accounting_full, overloaded or requests_failing.
    * Empty if it fails none.
    *
    * @generated from field: string fault = 22;
@@ -1889,6 +1889,14 @@ export declare type Settings = Message<"skep.cluster.v1.Settings"> & {
    * @generated from field: string deny_clients = 12;
    */
   denyClients: string;
+
+  /**
+   * Comma-separated origins, such as "https://example.org,https://*.example.org". If not empty, other web
+   * pages cannot use WebSockets. Programs can, because they send any origin or none.
+   *
+   * @generated from field: string allow_origins = 20;
+   */
+  allowOrigins: string;
 };
 
 /**
@@ -1959,6 +1967,14 @@ export declare type SettingsJson = {
    * @generated from field: string deny_clients = 12;
    */
   denyClients?: string;
+
+  /**
+   * Comma-separated origins, such as "https://example.org,https://*.example.org". If not empty, other web
+   * pages cannot use WebSockets. Programs can, because they send any origin or none.
+   *
+   * @generated from field: string allow_origins = 20;
+   */
+  allowOrigins?: string;
 };
 
 /**
@@ -2071,6 +2087,11 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
    * @generated from field: optional string deny_clients = 12;
    */
   denyClients?: string | undefined;
+
+  /**
+   * @generated from field: optional string allow_origins = 20;
+   */
+  allowOrigins?: string | undefined;
 };
 
 /**
@@ -2133,6 +2154,11 @@ export declare type ChangeSettingsRequestJson = {
    * @generated from field: optional string deny_clients = 12;
    */
   denyClients?: string;
+
+  /**
+   * @generated from field: optional string allow_origins = 20;
+   */
+  allowOrigins?: string;
 };
 
 /**
