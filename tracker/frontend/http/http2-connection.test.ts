@@ -87,6 +87,18 @@ test('counts HTTP/2 connections against the connection limit and releases them o
   assert.equal((await get(port, '/livez')).status, 200)
 })
 
+test('releases the connection of a client that disconnects with incomplete requests', async (t) => {
+  const { port, frontEnd } = await setUp(t)
+  const session = connectHttp2(`http://127.0.0.1:${port}`).on('error', () => {})
+  for (let n = 0; n < 3; n++) session.request({ ':method': 'POST' }).on('error', () => {})
+  await send(session, '/livez')
+  session.destroy()
+  await waitUntil(() => {
+    checkTimeoutsAsIfElapsed(frontEnd, 3000)
+    return frontEnd.counters().connectionsNow === 0
+  })
+})
+
 test('advertises a limit of 100 streams and serves that many at once', async (t) => {
   const { port, replica, frontEnd } = await setUp(t)
   replica.commitResultToReport = null

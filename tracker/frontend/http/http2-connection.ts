@@ -286,6 +286,11 @@ export class Http2Connection {
         socket.destroy()
         return
       }
+      // A canceled stream emits no `close` event if the client is gone before the cancellation is sent.
+      if (exchange.stream.closed) {
+        this.endExchange(exchange)
+        continue
+      }
       if (exchange.isRequestComplete || nowMs - exchange.openedAtMs < REQUEST_ARRIVAL_TIMEOUT_MS) continue
       owner.httpCounters.streamsTimedOut++
       exchange.stream.close(constants.NGHTTP2_CANCEL)
