@@ -154,6 +154,8 @@ cluster:
   passkeys: null
   # -- Report sessions in the transfer feed. hideOwnPeers, allowClients and denyClients set a private site's other rules.
   presence: null
+  # -- Maximum number of browsers at each replica. The memory request follows it. allowOrigins limits the sites that they come from.
+  maxWebSockets: null
   multicast:
     # -- Run a sidecar that lets clients on the nodes' local network discover and query the cluster by multicast. Uses host networking and requires one node per replica.
     enabled: false
@@ -263,7 +265,7 @@ ingress:
   # -- Host names.
   hosts: []
   # -- Exact paths to route to the trackers. The default does not expose /stats or /metrics.
-  paths: [/announce, /scrape]
+  paths: [/announce, /scrape, /tracker/socket]
   # -- Secret with the TLS certificate. If empty, the Ingress does not use TLS.
   tlsSecret: ""
 
@@ -275,7 +277,7 @@ gateway:
   # -- Host names.
   hostnames: []
   # -- Exact paths to route to the trackers.
-  paths: [/announce, /scrape]
+  paths: [/announce, /scrape, /tracker/socket]
   # -- Annotations for the HTTPRoute.
   annotations: {}
 

@@ -2,6 +2,8 @@
 
 import { endpointSchema } from '@skep/wire/agent/origin.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
+import { ORIGIN_PATTERN } from '@skep/wire/tracker/origins.ts'
+import { BASE_WEBSOCKET_COUNT, MAX_WEBSOCKET_LIMIT } from '@skep/wire/tracker/websocket-memory.ts'
 import * as v from 'valibot'
 import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
 import {
@@ -608,6 +610,18 @@ const SPEC_FIELDS_SCHEMA = v.object({
     `Peer ID prefixes of the only clients to serve, such as "-qB". An empty list allows all. ${IF_UNSET}`,
   ),
   denyClients: optionalField(CLIENT_PREFIXES_SCHEMA, `Peer ID prefixes of clients to reject. ${IF_UNSET}`),
+  allowOrigins: optionalField(
+    listWithMaxItems(
+      stringMatching(
+        ORIGIN_PATTERN,
+        255,
+        (origin) => `must be an origin such as https://example.org, not "${origin}"`,
+      ),
+      100,
+    ),
+    'Origins of the only web pages that may open WebSockets, such as "https://*.example.org". It does not ' +
+      `stop programs. An empty list allows all. ${IF_UNSET}`,
+  ),
   denyNetworks: optionalField(
     listWithMaxItems(
       cidrSchema('192.0.2.0/24', (range) => parseNetwork(range) !== null),
@@ -634,6 +648,12 @@ const SPEC_FIELDS_SCHEMA = v.object({
     '512Mi',
     "Memory for each replica's swarm table, as a quantity such as 512Mi. A larger value restarts the " +
       'pods one by one, and then the table grows. The table cannot shrink.',
+  ),
+  maxWebSockets: fieldWithOperatorDefault(
+    integerInRange(1, MAX_WEBSOCKET_LIMIT),
+    BASE_WEBSOCKET_COUNT,
+    `Maximum number of browsers' WebSockets at each replica. Defaults to ${BASE_WEBSOCKET_COUNT}. Each further ` +
+      'one raises the default memory request and the lowest memory limit.',
   ),
   allowPrivate: fieldWithCrdDefault(
     v.picklist(['auto', 'on', 'off']),
@@ -667,7 +687,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   resources: optionalField(
     containerResourcesSchema(
       'Resource requests of the tracker container, such as cpu: 2.',
-      'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi.',
+      'Resource limits of the tracker container. The memory limit must be at least spec.memory plus 256Mi, and more with a larger spec.maxWebSockets.',
     ),
     'Compute resources of the tracker container. By default it requests 100m CPU, and spec.memory ' +
       'plus 192Mi of memory. Backup, restore, recovery and purge Jobs get the same limits.',

@@ -29,6 +29,7 @@ export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   'data-dir': '',
   'network-key-file': 'spec.networkKey',
   memory: 'spec.memory',
+  'max-websockets': 'spec.maxWebSockets',
   'allow-private-ips': 'spec.allowPrivate',
   passkeys: 'spec.passkeys',
   'deny-networks': 'spec.denyNetworks',

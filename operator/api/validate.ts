@@ -2,6 +2,7 @@
 // server rejects most invalid specs earlier. This covers what a CRD cannot express, and objects that were
 // stored under an older CRD.
 
+import { extraMemoryBytesFor } from '@skep/wire/tracker/websocket-memory.ts'
 import * as v from 'valibot'
 import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import { type SpecWithDefaults, withSpecDefaults } from './defaults.ts'
@@ -91,10 +92,12 @@ function checkMemoryLimit(s: SpecWithDefaults, report: ReportFieldError): void {
   const limitBytes = limit === undefined ? null : parseByteQuantity(String(limit))
   if (limit !== undefined && limitBytes === null)
     report('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
-  if (limitBytes !== null && memory !== null && limitBytes < memory + REPLICA_MEMORY_OVERHEAD_BYTES)
+  const overheadBytes =
+    REPLICA_MEMORY_OVERHEAD_BYTES + extraMemoryBytesFor(s.maxWebSockets, s.tls.mode !== 'off')
+  if (limitBytes !== null && memory !== null && limitBytes < memory + overheadBytes)
     report(
       'spec.resources.limits.memory',
-      `${limit} is too low for spec.memory (${s.memory}) plus process overhead: must be at least ${formatMebibytes(memory + REPLICA_MEMORY_OVERHEAD_BYTES)}`,
+      `${limit} is too low for spec.memory (${s.memory}), spec.maxWebSockets (${s.maxWebSockets}) and process overhead: must be at least ${formatMebibytes(memory + overheadBytes)}`,
     )
 }
 

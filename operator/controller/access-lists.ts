@@ -31,7 +31,7 @@ export type ManagedSettings = {
   readonly [K in 'allowPrivate' | 'passkeys' | 'presence' | 'hideOwnPeers']?:
     | TrackerClusterSpec[K]
     | undefined
-} & { readonly [K in 'allowClients' | 'denyClients']?: string | undefined }
+} & { readonly [K in 'allowClients' | 'denyClients' | 'allowOrigins']?: string | undefined }
 
 const ACCESS_LIST_ENUM_BY_NAME = {
   Allow: AccessList.ALLOW,

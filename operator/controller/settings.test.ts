@@ -54,10 +54,17 @@ test('a setting that the cluster rejects becomes a warning, and the others are a
     desired.presence
       ? Promise.reject(new ConnectError('too old', Code.InvalidArgument))
       : lists.setSettings(at, desired)
-  createDemoCluster(w, { presence: true, allowClients: ['-qB', '-TR'] }, { leader: 'demo-0', term: 3 })
+  createDemoCluster(
+    w,
+    { presence: true, allowClients: ['-qB', '-TR'], allowOrigins: ['https://a.example'] },
+    { leader: 'demo-0', term: 3 },
+  )
   createRunningDemoPods(w, 1)
   await syncSettings(w, { ...lists, setSettings }, 'ns', 'demo')
-  assert.deepEqual(requests, ['demo-0 {"allowClients":"-qB,-TR"}'])
+  assert.deepEqual(requests, [
+    'demo-0 {"allowClients":"-qB,-TR"}',
+    'demo-0 {"allowOrigins":"https://a.example"}',
+  ])
   assert.ok(w.writeAndEventLog.some((line) => line.includes('too old')))
 })
 

@@ -38,8 +38,13 @@ export async function syncSettings(
     return
   const at = leaderOf(context, resource)
   if (at === undefined) return
-  const { allowPrivate, passkeys, presence, hideOwnPeers, allowClients, denyClients } = withSpecDefaults(spec)
-  const clients = { allowClients: allowClients?.join(), denyClients: denyClients?.join() }
+  const { allowPrivate, passkeys, presence, hideOwnPeers, allowClients, denyClients, allowOrigins } =
+    withSpecDefaults(spec)
+  const clients = {
+    allowClients: allowClients?.join(),
+    denyClients: denyClients?.join(),
+    allowOrigins: allowOrigins?.join(),
+  }
   const desired = { allowPrivate, passkeys, presence, hideOwnPeers, ...clients }
   const current = await lists.getSettings(at)
   const changed = keysOf(desired).filter(

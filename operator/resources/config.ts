@@ -132,6 +132,7 @@ function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
     'data-dir': DATA_MOUNT_PATH,
     'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
     memory: s.memory,
+    'max-websockets': s.maxWebSockets,
     'allow-private-ips': s.allowPrivate,
     passkeys: s.passkeys,
     ...(s.services.http.trustedProxies.length === 0

@@ -3,6 +3,7 @@
 // options are in the ConfigMap file named after the pod. Socket receive buffer limits must be raised on the
 // node, not by the pod.
 
+import { extraMemoryBytesFor } from '@skep/wire/tracker/websocket-memory.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
   CONFIG_HASH_ANNOTATION,
@@ -241,7 +242,9 @@ const PROCESS_MEMORY_REQUEST_BYTES = 192 * 2 ** 20
  * misses heartbeats.
  */
 function containerResources(s: SpecWithDefaults): object {
-  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + PROCESS_MEMORY_REQUEST_BYTES)
+  const processBytes =
+    PROCESS_MEMORY_REQUEST_BYTES + extraMemoryBytesFor(s.maxWebSockets, s.tls.mode !== 'off')
+  const memory = formatMebibytes((parseByteQuantity(s.memory) ?? 0) + processBytes)
   return {
     requests: { cpu: DEFAULT_CPU_REQUEST, memory, ...s.resources?.requests },
     ...(s.resources?.limits === undefined ? {} : { limits: s.resources.limits }),

@@ -530,6 +530,17 @@ spec:
                     maxLength: 20
                   x-kubernetes-list-type: atomic
                   maxItems: 200
+                allowOrigins:
+                  description: Origins of the only web pages that may open WebSockets, such as "https://*.example.org". It does
+                    not stop programs. An empty list allows all. If unset, the value set with `skep ctl
+                    settings` applies.
+                  type: array
+                  items:
+                    type: string
+                    pattern: ^[a-z][a-z0-9+.-]*://((\*\.)?[a-z0-9_.-]+|\[[0-9a-f:]+\])(:[0-9]{1,5})?$
+                    maxLength: 255
+                  x-kubernetes-list-type: atomic
+                  maxItems: 100
                 denyNetworks:
                   description: Client networks that the tracker does not serve, in CIDR notation such as 192.0.2.0/24. At most
                     1000 entries; [] clears the list. If unset, the list is managed with `skep ctl access
@@ -569,6 +580,13 @@ spec:
                     - rule: quantity(self).compareTo(quantity('16Mi')) >= 0
                       message: spec.memory must be at least 16Mi
                   default: 512Mi
+                maxWebSockets:
+                  description: Maximum number of browsers' WebSockets at each replica. Defaults to 2000. Each further one raises
+                    the default memory request and the lowest memory limit.
+                  type: integer
+                  minimum: 1
+                  maximum: 1000000
+                  format: int32
                 allowPrivate:
                   description: 'How to treat peers with private IP addresses: "auto" (return them only to clients that also have
                     private addresses), "on" (treat them like any other peer) or "off" (reject them). Quote
@@ -601,9 +619,9 @@ spec:
                         'control-host', 'control-port', 'initial-members', 'join', 'peers-file', 'shard',
                         'shard-join', 'hot-torrent-rate', 'replica-port', 'replica-host', 'replica-address',
                         'learner', 'max-voters', 'prefer-highest', 'keepalive', 'consistency', 'data-dir',
-                        'network-key-file', 'memory', 'allow-private-ips', 'passkeys', 'deny-networks', 'tls',
-                        'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list', 'trusted-proxies',
-                        'trusted-proxies-file', 'config'])"
+                        'network-key-file', 'memory', 'max-websockets', 'allow-private-ips', 'passkeys',
+                        'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list',
+                        'trusted-proxies', 'trusted-proxies-file', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:
@@ -676,7 +694,7 @@ spec:
                         x-kubernetes-int-or-string: true
                     limits:
                       description: Resource limits of the tracker container. The memory limit must be at least spec.memory plus
-                        256Mi.
+                        256Mi, and more with a larger spec.maxWebSockets.
                       type: object
                       additionalProperties:
                         x-kubernetes-int-or-string: true

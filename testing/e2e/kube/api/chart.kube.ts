@@ -590,7 +590,7 @@ describe('Helm chart', () => {
     assert.doesNotMatch(JSON.stringify(upgrade), /(pre|post)-delete/)
   })
 
-  test('the Ingress and the Gateway route only /announce and /scrape', async () => {
+  test('the Ingress and the Gateway route only the paths of announces and scrapes', async () => {
     const proxies = toSetFlags({
       'cluster.services.http.trustedProxies[0]': '10.0.0.0/8',
       'cluster.name': 'hive',
@@ -611,7 +611,7 @@ describe('Helm chart', () => {
       rules.flatMap((r) =>
         r.http.paths.map((p) => [r.host, valueAtPath(p, 'path'), valueAtPath(p, 'backend.service.name')]),
       ),
-      ['/announce', '/scrape'].map((path) => ['tracker.example', path, 'hive-http']),
+      ['/announce', '/scrape', '/tracker/socket'].map((path) => ['tracker.example', path, 'hive-http']),
     )
     const gateway = await renderManifests(
       ...proxies,
@@ -624,7 +624,9 @@ describe('Helm chart', () => {
     const route = findOnlyManifest(gateway, 'HTTPRoute', 'hive')
     assert.deepEqual(valueAtPath(route, 'spec.rules'), [
       {
-        matches: ['/announce', '/scrape'].map((value) => ({ path: { type: 'Exact', value } })),
+        matches: ['/announce', '/scrape', '/tracker/socket'].map((value) => ({
+          path: { type: 'Exact', value },
+        })),
         backendRefs: [{ name: 'hive-http', port: 80 }],
       },
     ])
