@@ -54,6 +54,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'testing/e2e/agent/state-faults/main.ts',
     ],
     upgrade: ['Rolling upgrade and rollback', 'testing/e2e/cluster/upgrade/main.ts'],
+    websockets: [
+      'Replicas that are full of browsers, also during a flood',
+      'testing/e2e/tracker/websockets/main.ts',
+    ],
     webtorrent: ['WebTorrent clients across a failover', 'testing/e2e/clients/webtorrent/main.ts'],
   },
   sim: {

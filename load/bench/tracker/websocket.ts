@@ -7,14 +7,15 @@ import { CONNECTION_COUNT, iterateScattered } from './http-load.ts'
 const BROWSER_COUNT = 512
 const TORRENT_COUNT = 20
 /** About the size of a browser's offer for a data channel, with a few candidates. */
-const SDP = `v=0\r\n${'a=candidate:1 1 udp 2122260223 192.0.2.1 50000 typ host generation 0\r\n'.repeat(8)}`
+export const SDP = `v=0\r\n${'a=candidate:1 1 udp 2122260223 192.0.2.1 50000 typ host generation 0\r\n'.repeat(8)}`
 const RESPONSE_TIMEOUT_MS = 60_000
 
 export type AnnounceTotals = { announceCount: number; forwardedOfferCount: number }
 
 type Browser = { readonly socket: WebSocket; readonly peerId: string; readonly waiting: (() => void)[] }
 
-function idOf(prefix: string, n: number): string {
+/** Returns an ID of 20 characters. */
+export function idOf(prefix: string, n: number): string {
   return prefix + String(n).padStart(20 - prefix.length, '0')
 }
 
