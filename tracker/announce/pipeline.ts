@@ -32,6 +32,7 @@ import type { Outcome, PipelineResult, Success } from './outcomes.ts'
 import * as outcomes from './outcomes.ts'
 import { ChangeAdmission } from './ratelimit/admission.ts'
 import { LonelyPeerIntervals } from './ratelimit/lonely-peers.ts'
+import { SearchBudget } from './ratelimit/search-budget.ts'
 import type { AnnounceRequest } from './request.ts'
 
 const { BOGON_ADDRESS, PUBLIC_ADDRESS, classifyAddress } = addresses
@@ -77,6 +78,7 @@ export class AnnouncePipeline {
   private readonly options: PipelineOptions
   private readonly authenticator: Authenticator
   private readonly lonelyPeers: LonelyPeerIntervals
+  private readonly searchBudget: SearchBudget
   private readonly clientFilter: ClientFilter
   private checksClients = false
   private readonly deniedNetworks: DeniedNetworks | null
@@ -92,6 +94,8 @@ export class AnnouncePipeline {
     const { store, seed, floodThreshold = 0 } = options
     this.options = options
     this.announcer = options.announcer ?? new announces.Announcer(store, seed)
+    this.searchBudget = new SearchBudget(seed)
+    this.announcer.searchLimit = this.searchBudget
     this.requestCounts = options.requestCounts ?? new RequestCounts()
     this.routes = new ShardRoutes(store)
     const maxPendingChanges = options.commitQueue.capacity
@@ -138,6 +142,7 @@ export class AnnouncePipeline {
     if (this.checksCredentials) this.authenticator.refreshClock()
     this.checksClients = hasClientLists(this.control)
     this.deniedNetworks?.reloadIfChanged()
+    this.searchBudget.setTime(nowMs)
     this.admission?.reloadPeerLimit()
     this.admission?.beginBatch(nowMs, commitQueue.usedSlotCount)
   }

@@ -35,6 +35,7 @@ import {
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
 import { accountPeersOf } from './passkey-peers.ts'
+import { isAddressShared } from './shared-address.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
 import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
@@ -209,6 +210,8 @@ export class TableWriter {
       }
       if (old >= 0) family.removeUnit(set, other, family.findByLookupKey(set, other))
       this.flagSwarmIfPrivateAddress(k, words, at)
+      if (!s.hasSharedAddress(k) && isAddressShared(family, set, target, unit))
+        s.editTorrent(k).hasSharedAddress = true
     }
     this.writePeerFields(family, unit, tag, words, at)
     const otherFamilySeeds = registerIdentityTag(this.store, k, v6, tag, seeder, family.hashStoredKey(unit))

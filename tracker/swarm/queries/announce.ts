@@ -17,6 +17,7 @@ import * as change from '../table/change.ts'
 import * as layout from '../table/layout.ts'
 import * as peerSet from '../table/peer-set.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
+import { AddressShareLimiter } from './address-share.ts'
 import { PeerSelector, unitOfHandle } from './peer-selection.ts'
 
 const {
@@ -54,12 +55,22 @@ export type AnnounceDecision =
   /** Concurrent writes to the swarm prevented a consistent read. */
   | 'read conflict'
 
+/** Limits the searches of address-share.ts. words[at] is the change record of the announce. */
+export type SearchLimit = {
+  allowsSearch(words: Int32Array, at: number): boolean
+  chargeSearch(words: Int32Array, at: number, pageCount: number): void
+}
+
 /**
  * A refresh can be lost, so an announce is committed if its peer has been silent for this many maximum
  * intervals. The peer expires after two.
  */
 const MAX_INTERVALS_FOR_REFRESH = 1.5
 const MAX_SEQLOCK_READ_ATTEMPTS = 4
+/** A search makes a read much longer. Later attempts do without, so that constant writes cannot fail them. */
+const MAX_ATTEMPTS_WITH_SEARCH = 2
+/** In a swarm with a shared address, each address family gets at least this share of a response. */
+const MIN_FAMILY_SHARE = 1 / 4
 /**
  * Maximum number of read attempts for a scrape. These attempts take far longer than a rebuild of the torrent
  * index.
@@ -88,10 +99,14 @@ export class Announcer {
    * none.
    */
   likelyTorrentOffset = -1
+  /** If null, searches are not limited. */
+  searchLimit: SearchLimit | null = null
+  private searchAttemptsLeft = 0
   declare protected readonly store: Store
   declare private readonly accounts: AccountFinder
   declare protected readonly torrentRecords: Int32Array
   declare readonly selector: PeerSelector
+  declare private readonly addressShares: AddressShareLimiter
 
   /** `seed` is any number. It seeds the random selection of peers. */
   constructor(store: Store, seed: number) {
@@ -99,6 +114,7 @@ export class Announcer {
     this.accounts = new AccountFinder(store)
     this.torrentRecords = store.torrentRecords
     this.selector = new PeerSelector(seed)
+    this.addressShares = new AddressShareLimiter(this.selector)
   }
 
   /**
@@ -123,6 +139,7 @@ export class Announcer {
     if ((word0 & HAS_PASSKEY_FLAG) !== 0 && this.accounts.needsCommit(words, at + CHANGE_INFO_HASH_OFFSET))
       return 'needs commit'
     this.selector.selectedPeerSlots = handles
+    this.searchAttemptsLeft = MAX_ATTEMPTS_WITH_SEARCH
     for (let attempts = 0; attempts < MAX_SEQLOCK_READ_ATTEMPTS; attempts++) {
       const k = s.findTorrentOffset(words, at + CHANGE_INFO_HASH_OFFSET, this.likelyTorrentOffset)
       if (k < 0) {
@@ -174,6 +191,7 @@ export class Announcer {
   ): boolean {
     const s = this.store
     this.selector.selectedPeerSlots = handles
+    this.searchAttemptsLeft = MAX_ATTEMPTS_WITH_SEARCH
     for (let attempts = 0; attempts < MAX_SEQLOCK_READ_ATTEMPTS * 16; attempts++) {
       const before = s.indexSeqlockValue
       const k = s.findTorrentOffset(words, at + CHANGE_INFO_HASH_OFFSET, this.likelyTorrentOffset)
@@ -345,12 +363,14 @@ export class Announcer {
     w.hasSeederStateChanged = this.hasSeederStateChanged
     w.selectedSlotCount = 0
     w.excludedPasskey = this.excludedPasskeyOf(words, at)
+    const searches = s.hasSharedAddress(k) && this.maySearch(k, words, at, want)
     let d = o
     if ((families & IPV4_PEERS) !== 0) {
       w.clientPeerSlot = v6 ? -1 : this.clientPeerSlot
       w.excludedIdentityTag = v6 ? this.clientIdentityTag(words, at) : 0
       const max4 = ipv6Sets < 0 ? want : this.mixedIpv4Count(k, want)
       d = w.writeRandomPeers(s.peers4, this.torrentRecords, k + IPV4_SETS, max4, out, d)
+      if (searches) this.limitAddressShares(k, false, words, at, out, o, d)
       this.ipv4PeersWritten = ((d - o) / IPV4_ENDPOINT_UINT16S) | 0
     }
     if (ipv6Sets >= 0) {
@@ -358,8 +378,41 @@ export class Announcer {
       w.clientPeerSlot = v6 ? this.clientPeerSlot : -1
       w.excludedIdentityTag = v6 ? 0 : this.clientIdentityTag(words, at)
       d = w.writeRandomPeers(s.peers6, s.extensionRecords, ipv6Sets, want - this.ipv4PeersWritten, out, d)
+      if (searches) this.limitAddressShares(k, true, words, at, out, from, d)
       this.ipv6PeersWritten = ((d - from) / IPV6_ENDPOINT_UINT16S) | 0
     }
+  }
+
+  /** True if the response cannot hold the whole swarm, and the client may have it searched. */
+  private maySearch(k: number, words: Int32Array, at: number, want: number): boolean {
+    return (
+      this.store.storedPeerCountOf(k, false) + this.store.storedPeerCountOf(k, true) > want &&
+      this.searchAttemptsLeft-- > 0 &&
+      this.searchLimit?.allowsSearch(words, at) !== false
+    )
+  }
+
+  /** Limits each address's share of the peers of one family, which are in out[from..end). */
+  private limitAddressShares(
+    k: number,
+    v6: boolean,
+    words: Int32Array,
+    at: number,
+    out: Uint16Array,
+    from: number,
+    end: number,
+  ): void {
+    const s = this.store
+    const pageCount = this.addressShares.limit(
+      s.peersOf(v6),
+      s.setsOf(v6),
+      s.pairOffsetOf(k, v6),
+      out,
+      from,
+      end,
+    )
+    // Checking the response costs about as much as searching a page.
+    this.searchLimit?.chargeSearch(words, at, pageCount + 1)
   }
 
   /**
@@ -387,7 +440,10 @@ export class Announcer {
     const n4 = this.store.storedPeerCountOf(k, false)
     const n6 = this.store.storedPeerCountOf(k, true)
     if (n4 + n6 <= want) return want
-    return Math.max(want - n6, Math.ceil((want * n4) / (n4 + n6)))
+    const proportional = Math.ceil((want * n4) / (n4 + n6))
+    // The ports of one address must not displace the other family.
+    const reserved = this.store.hasSharedAddress(k) ? Math.floor(want * MIN_FAMILY_SHARE) : 0
+    return Math.max(want - n6, reserved, Math.min(proportional, want - reserved))
   }
 
   /** True if private peers must be hidden from this client because its address is public. */

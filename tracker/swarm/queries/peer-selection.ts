@@ -22,6 +22,10 @@ const IPV6_HANDLE_FLAG = 1 << 31
 /** Maximum number of pages of a large seeder or leecher set that are visited for one response. */
 const MAX_PAGES_VISITED_PER_SET = 256
 
+export function handleOfUnit(f: PeerSetPool, unit: number): number {
+  return f.wordsPerUnit === IPV4_PEER_WORDS ? unit : unit | IPV6_HANDLE_FLAG
+}
+
 export function unitOfHandle(handle: number): number {
   return handle & ~IPV6_HANDLE_FLAG
 }
@@ -48,6 +52,8 @@ export class PeerSelector {
   /** If not null, receives the handle of each selected peer, for use with `Announcer.copyPeerId`. */
   selectedPeerSlots: Int32Array | null = null
   selectedSlotCount = 0
+  /** The offset at which the last `writeRandomPeers` went on from the leechers to the seeders. */
+  firstSeederOffset = 0
   /**
    * A random number drawn in advance for the next `writeRandomPeers`, so that the page of peers that it
    * selects can be prefetched. 0 if none has been drawn.
@@ -108,6 +114,7 @@ export class PeerSelector {
     let d = o
     if (leechers > 0)
       d = this.copyPeersFromRandomStart(f, sets, ofLeechers, leechers, random, starts & 0xffff, d)
+    this.firstSeederOffset = d
     if (seeders > 0) d = this.copyPeersFromRandomStart(f, sets, ofSeeders, seeders, random, starts >>> 16, d)
     return d
   }
@@ -243,8 +250,7 @@ export class PeerSelector {
       d += keyLength
       left--
       if (this.selectedPeerSlots !== null)
-        this.selectedPeerSlots[this.selectedSlotCount++] =
-          f.wordsPerUnit === IPV4_PEER_WORDS ? unit : unit | IPV6_HANDLE_FLAG
+        this.selectedPeerSlots[this.selectedSlotCount++] = handleOfUnit(f, unit)
     }
     return d
   }
@@ -253,7 +259,7 @@ export class PeerSelector {
    * True for peers that this client must not get: private ones if it is public, its own entry in the other
    * family, and those of an excluded passkey.
    */
-  private shouldSkipPeer(f: PeerSetPool, unit: number): boolean {
+  shouldSkipPeer(f: PeerSetPool, unit: number): boolean {
     if (this.excludedIdentityTag !== 0 && f.identityTagOf(unit) === this.excludedIdentityTag) return true
     if (
       this.excludedPasskey !== 0 &&

@@ -20,6 +20,8 @@ export const TORRENT = defineRecord({
   /** A peer with a private address has been stored since the torrent was created. */
   hasPrivatePeer: flag,
   hasTagIndex: flag,
+  /** Several peers have had one address since the torrent was created (peers/shared-address.ts). */
+  hasSharedAddress: flag,
   ipv4: PEER_SETS,
   extensionLink: int32,
   isInUse: flag,

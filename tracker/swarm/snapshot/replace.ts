@@ -7,6 +7,7 @@
 import { startRevocationSweep } from '../credentials/record-writer.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { lifetimeBuckets } from '../peers/expiry.ts'
+import { isAddressShared } from '../peers/shared-address.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import { EXPORTED_TORRENT, type ExportedPeer, type ExportedTorrent } from '../records/restore-chunk.ts'
@@ -162,8 +163,12 @@ export class SwarmBuilder {
   private readonly ipv6Sets = new Int32Array(PEER_SETS.wordCount)
   private readonly peerLifetimeBuckets: number
   /** The torrent that is being built, with a copy of its first record and publication. */
-  private torrent: { readonly k: number; readonly record: ExportedTorrent; hasPrivatePeer: boolean } | null =
-    null
+  private torrent: {
+    readonly k: number
+    readonly record: ExportedTorrent
+    hasPrivatePeer: boolean
+    hasSharedAddress: boolean
+  } | null = null
 
   constructor(table: TableWriter) {
     this.table = table
@@ -189,7 +194,7 @@ export class SwarmBuilder {
     const k = known >= 0 ? known : table.createTorrent(infoHash, 0)
     const record = EXPORTED_TORRENT.over(memory.words.slice(offset, offset + wordCount + publicationWords))
     if (k < 0) table.store.incrementCounter('torrents_refused_full')
-    else this.torrent = { k, record, hasPrivatePeer: false }
+    else this.torrent = { k, record, hasPrivatePeer: false, hasSharedAddress: false }
   }
 
   private addPeer(peer: ExportedPeer, v6: boolean, details: number): void {
@@ -198,13 +203,16 @@ export class SwarmBuilder {
     if (peer.age > this.peerLifetimeBuckets) return
     const family = store.peersOf(v6)
     family.setLookupEndpoint(words, peer.offset, peer.port)
-    const unit = family.insertLookupKey(v6 ? this.ipv6Sets : this.ipv4Sets, setOf(0, peer.isSeeder))
+    const sets = v6 ? this.ipv6Sets : this.ipv4Sets
+    const at = setOf(0, peer.isSeeder)
+    const unit = family.insertLookupKey(sets, at)
     if (unit < 0) {
       store.incrementCounter('peers_refused_full')
       return
     }
     family.writePeer(unit, store.currentTimeBucket - peer.age, peer.identityTag, words, details)
     if (classifyAddress(words, peer.offset, v6) !== PUBLIC_ADDRESS) this.torrent!.hasPrivatePeer = true
+    this.torrent!.hasSharedAddress ||= isAddressShared(family, sets, at, unit)
   }
 
   /**
@@ -213,7 +221,7 @@ export class SwarmBuilder {
    */
   installRestoredSwarm(): void {
     if (this.torrent === null) return
-    const { k, record, hasPrivatePeer } = this.torrent
+    const { k, record, hasPrivatePeer, hasSharedAddress } = this.torrent
     this.torrent = null
     const { table, ipv4Sets, ipv6Sets } = this
     const { store } = table
@@ -224,6 +232,7 @@ export class SwarmBuilder {
     if (store.extensionOffsetOf(k) >= 0) this.swapSets(k, true, ipv6Sets)
     else store.incrementCounter('peers_refused_full', ipv6PeerCount)
     store.editTorrent(k).hasPrivatePeer = hasPrivatePeer
+    store.editTorrent(k).hasSharedAddress = hasSharedAddress
     restoreCountAndAge(table, k, record)
     restorePublication(store, k, record)
     rebuildDualStackState(store, k)

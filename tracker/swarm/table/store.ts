@@ -61,6 +61,8 @@ const {
 const { ipv6: IPV6_SETS, web: WEB_SETS } = EXTENSION.offsets
 const { hasTagIndex: TAG_INDEX_FLAGS, hasPrivatePeer: PRIVATE_FLAGS, isEmpty: EMPTY_FLAGS } = TORRENT.offsets
 const { hasTagIndex: HAS_TAG_INDEX, hasPrivatePeer: HAS_PRIVATE_PEER, isEmpty: IS_EMPTY } = TORRENT.masks
+const SHARED_ADDRESS_FLAGS = TORRENT.offsets.hasSharedAddress
+const HAS_SHARED_ADDRESS = TORRENT.masks.hasSharedAddress
 const { seeders: SEEDERS, leechers: LEECHERS, completed: COMPLETED } = SWARM_COUNTS.offsets
 const {
   indexSeqlock: INDEX_SEQLOCK,
@@ -251,6 +253,10 @@ export class Store {
 
   hasPrivatePeer(k: number): boolean {
     return (this.torrentRecords[k + PRIVATE_FLAGS]! & HAS_PRIVATE_PEER) !== 0
+  }
+
+  hasSharedAddress(k: number): boolean {
+    return (this.torrentRecords[k + SHARED_ADDRESS_FLAGS]! & HAS_SHARED_ADDRESS) !== 0
   }
 
   isMarkedEmpty(k: number): boolean {

@@ -95,6 +95,20 @@ export const SWARM_RULES: readonly Rule[] = [
     },
   },
   {
+    name: 'lists other addresses beside one with many ports',
+    notApplicable: exceptBrowsers,
+    async check(cell) {
+      await cell.join({ left: 0 })
+      await cell.join({ left: 0 })
+      const client = await cell.join()
+      for (let i = 0; i < 12; i++) await cell.join({ address: '127.0.0.66' })
+      for (let i = 0; i < 5; i++) {
+        const { ports } = await client.succeeds('served', { numwant: 4 })
+        assert.deepEqual([ports!.length, ...ports!.slice(0, 2)], [4, 1, 2])
+      }
+    },
+  },
+  {
     name: 'gives 90 to 100% of the interval, at random',
     async check(cell) {
       await cell.join({ left: 0 })
