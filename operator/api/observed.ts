@@ -314,9 +314,8 @@ export type ReplicaStatusReport = {
   /** Number of announces since the replica started. */
   readonly announceCount: number
   readonly privateIpAnnounceCount: number
-  /** Announces from private addresses that several clients share, or 0 if those have stopped. */
-  readonly sharedIpAnnounceCount: number
-  readonly loadTestAnnounceCount: number
+  /** An address that hides many clients from the replica. Absent or '' if there is none. */
+  readonly sharedAddress?: string
   readonly torrentCount: number
   readonly peerCount: number
   /** Fraction of the swarm table's capacity in use, from 0 to 1. */

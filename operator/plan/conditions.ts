@@ -46,8 +46,6 @@ const MAX_REPORTED_STEPS = 3
 const STALLED_REASON_PATTERN = /^(InvalidSpec|VersionSkew|RestoreFailed)$/
 /** Minimum number of announces needed to judge whether client IPs are preserved. */
 const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
-/** Fraction of the announces from shared private addresses at which client IPs count as replaced. */
-const MIN_SHARED_FRACTION = 0.1
 /**
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
@@ -348,29 +346,23 @@ function clientIPPreservedCondition(v: PlannerView): ConditionState {
       'TrafficPolicyCluster',
       `spec.services.${hidden.protocol}.externalTrafficPolicy is Cluster, so nodes replace client IP addresses with their own. Set it to Local`,
     )
+  // The message names no address, because it would change with each report.
+  if (v.reports.values().some(({ sharedAddress }) => sharedAddress))
+    return conditionState(
+      'False',
+      'ClientIPsMasked',
+      'many clients share a few addresses: a node, proxy or gateway is probably replacing client IP addresses. skep ctl status names one',
+    )
   const announces = sumOfReports(v, 'announceCount')
   if (announces < MIN_ANNOUNCES_FOR_NAT_CHECK)
     return conditionState('Unknown', 'NoTraffic', 'too few announces so far to check client IP addresses')
   if (sumOfReports(v, 'privateIpAnnounceCount') * 2 < announces)
     return conditionState('True', 'PublicClients', 'announces come from public addresses')
-  const ofClients = Math.max(
-    MIN_ANNOUNCES_FOR_NAT_CHECK,
-    announces - sumOfReports(v, 'loadTestAnnounceCount'),
-  )
   // Pods have private addresses too, but each has its own.
-  if (
-    v.spec.allowPrivate === 'on' ||
-    sumOfReports(v, 'sharedIpAnnounceCount') < ofClients * MIN_SHARED_FRACTION
-  )
-    return conditionState(
-      'Unknown',
-      'PrivateNetwork',
-      'most announces come from private addresses, such as those of pods',
-    )
   return conditionState(
-    'False',
-    'ClientIPsMasked',
-    'many clients share a private address: a node, proxy or gateway is probably replacing client IP addresses',
+    'Unknown',
+    'PrivateNetwork',
+    'most announces come from private addresses, such as those of pods',
   )
 }
 

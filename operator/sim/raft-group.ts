@@ -449,8 +449,6 @@ export class RaftGroup {
       announcesPerSecond: 0,
       announceCount: 0,
       privateIpAnnounceCount: 0,
-      sharedIpAnnounceCount: 0,
-      loadTestAnnounceCount: 0,
       torrentCount: 0,
       peerCount: 0,
       swarmTableUsedFraction: 0,

@@ -186,6 +186,8 @@ export const clusterEs: ClusterMessages = {
       not_fault_tolerant: () => 'con un fallo más se pierde el quórum',
       bad_link: (one, other, cause) => `el enlace entre ${one} y ${other} ${cause}`,
       config_behind: () => 'la última configuración aún no está en vigor',
+      addresses_hidden: (names) =>
+        `muchos clientes comparten unas pocas direcciones en ${names}: es probable que un proxy o NAT oculte las suyas`,
       disk_stalled: (names) => `las escrituras en el disco están bloqueadas en ${names}`,
       commits_stalled: (names) => `los cambios no se confirman a tiempo en ${names}`,
       disk_slow: (names) => `el disco es demasiado lento en ${names}`,

@@ -2,8 +2,15 @@
 // when it encodes the response or decides to send none. Each count has one writer.
 
 import { CLIENT_NAMES_BY_CODE, LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
-import { monotonicMs } from '../threads/state.ts'
+import { addressText, clientAddressFromBytes } from '@skep/wire/net/client-address.ts'
+import { toBytes } from '../swarm/records/record.ts'
+import { isLoopbackAddress } from '../swarm/table/address.ts'
+import * as change from '../swarm/table/change.ts'
 import { OUTCOME_NAMES, type Outcome, type OutcomeName } from './outcomes.ts'
+import type { AnnounceRequest } from './request.ts'
+import { SharedAddressDetector } from './shared-addresses.ts'
+
+const { CHANGE_PEER_DETAILS_OFFSET, addressWordCount, portOf } = change
 
 const PROTOCOL_NAMES = ['udp', 'multicast', 'http', 'rpc', 'websocket'] as const
 export const UDP = 0
@@ -18,14 +25,16 @@ export const SCRAPE_REQUEST = 1
 const OUTCOME_COUNT = OUTCOME_NAMES.length
 const COUNTS_PER_KIND = PROTOCOL_NAMES.length * OUTCOME_COUNT
 const PRIVATE_ANNOUNCES = 2 * COUNTS_PER_KIND
-const SHARED_ANNOUNCES = PRIVATE_ANNOUNCES + 1
-const LAST_SHARED_ANNOUNCE_MS = SHARED_ANNOUNCES + 1
-const LOAD_TEST_ANNOUNCES = LAST_SHARED_ANNOUNCE_MS + 1
-const DROPPED_REFRESHES = LOAD_TEST_ANNOUNCES + 1
+/** These three leave out load tests and browsers. */
+const CLIENT_ANNOUNCES = PRIVATE_ANNOUNCES + 1
+const PRIVATE_CLIENT_ANNOUNCES = CLIENT_ANNOUNCES + 1
+const SHARED_ANNOUNCES = PRIVATE_CLIENT_ANNOUNCES + 1
+/** The last shared address: its number of words, followed by the words. */
+const SHARED_ADDRESS = SHARED_ANNOUNCES + 1
+const LAST_SHARED_ANNOUNCE_MS = SHARED_ADDRESS + 5
+const DROPPED_REFRESHES = LAST_SHARED_ANNOUNCE_MS + 1
 const FIRST_CLIENT = DROPPED_REFRESHES + 1
 
-/** How long announces from shared addresses are reported after the last one. */
-const SHARED_ANNOUNCES_REPORTED_MS = 120_000
 /** The first two words of the peer IDs of `skep bench` and of the k6 scripts. */
 const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(
   new TextEncoder().encode(LOAD_TEST_PEER_ID_PREFIX).buffer,
@@ -40,8 +49,7 @@ for (const [i, code] of Object.keys(CLIENT_NAMES_BY_CODE).entries())
 
 export class RequestCounts {
   readonly values: Float64Array<SharedArrayBuffer>
-  /** Indexed by one half of a private address: its last announced port, and its other half. */
-  private readonly lastPorts = new Int32Array(0x10000)
+  private readonly sharedAddresses = new SharedAddressDetector()
 
   constructor(buffer = new SharedArrayBuffer((FIRST_CLIENT + CLIENT_NAMES.length) * 8)) {
     this.values = new Float64Array(buffer)
@@ -58,24 +66,26 @@ export class RequestCounts {
   }
 
   /**
-   * `address` is the last word of the client's address. A client always announces the same port, so another
-   * port than last time shows that several clients share the address, as they do behind source NAT. The
-   * peers of a load test share one too. `id0` and `id1` are the first words of the peer ID.
+   * Counts an announce by the kind of its address. Clients may share a loopback address, and a private one if
+   * `isPrivateNetwork` says that they are all inside that network.
    */
-  addPrivateAnnounce(address: number, port: number, id0: number, id1: number, nowMs: number): void {
-    const { values, lastPorts } = this
-    const index = address >>> 16
-    values[PRIVATE_ANNOUNCES]!++
-    if (id0 === LOAD_TEST_ID0 && id1 === LOAD_TEST_ID1) {
-      values[LOAD_TEST_ANNOUNCES]!++
-      return
+  addAddress(request: AnnounceRequest, isPrivate: boolean, isPrivateNetwork: boolean): void {
+    const { values } = this
+    const { words, at, address, addressAt, isIpv6, arrivedMs } = request
+    if (isPrivate) values[PRIVATE_ANNOUNCES]!++
+    const peerIdAt = at + CHANGE_PEER_DETAILS_OFFSET
+    if (words[peerIdAt] === LOAD_TEST_ID0 && words[peerIdAt + 1] === LOAD_TEST_ID1) return
+    values[CLIENT_ANNOUNCES]!++
+    if (isPrivate) {
+      values[PRIVATE_CLIENT_ANNOUNCES]!++
+      if (isPrivateNetwork || isLoopbackAddress(address, addressAt, isIpv6)) return
     }
-    const entry = (address << 16) | port
-    const difference = lastPorts[index]! ^ entry
-    lastPorts[index] = entry
-    if (difference <= 0 || difference > 0xffff) return
+    if (!this.sharedAddresses.record(address, addressAt, isIpv6, portOf(words[at]!), arrivedMs)) return
+    const wordCount = addressWordCount(isIpv6)
+    for (let i = 0; i < wordCount; i++) values[SHARED_ADDRESS + 1 + i] = address[addressAt + i]!
+    values[SHARED_ADDRESS] = wordCount
+    values[LAST_SHARED_ANNOUNCE_MS] = arrivedMs
     values[SHARED_ANNOUNCES]!++
-    values[LAST_SHARED_ANNOUNCE_MS] = nowMs
   }
 
   addDroppedRefresh(): void {
@@ -87,9 +97,8 @@ export type CountsByProtocol = Record<(typeof PROTOCOL_NAMES)[number], Record<Ou
 
 /** Returns the sums of several front ends' counts. */
 export function sumRequestCounts(all: readonly RequestCounts[]) {
-  const sumAt = (index: number): number => all.reduce((sum, { values }) => sum + values[index]!, 0)
   const byOutcome = (first: number) =>
-    Object.fromEntries(OUTCOME_NAMES.map((name, outcome) => [name, sumAt(first + outcome)]))
+    Object.fromEntries(OUTCOME_NAMES.map((name, outcome) => [name, sumAt(all, first + outcome)]))
   const byProtocol = (kind: number) =>
     Object.fromEntries(
       PROTOCOL_NAMES.map((name, i) => [name, byOutcome(kind * COUNTS_PER_KIND + i * OUTCOME_COUNT)]),
@@ -97,14 +106,30 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
   return {
     announces: byProtocol(ANNOUNCE_REQUEST),
     scrapes: byProtocol(SCRAPE_REQUEST),
-    privateAnnounces: sumAt(PRIVATE_ANNOUNCES),
-    sharedAnnounces: all.some(
-      ({ values }) => monotonicMs() - values[LAST_SHARED_ANNOUNCE_MS]! < SHARED_ANNOUNCES_REPORTED_MS,
-    )
-      ? sumAt(SHARED_ANNOUNCES)
-      : 0,
-    loadTestAnnounces: sumAt(LOAD_TEST_ANNOUNCES),
-    droppedRefreshes: sumAt(DROPPED_REFRESHES),
+    privateAnnounces: sumAt(all, PRIVATE_ANNOUNCES),
+    droppedRefreshes: sumAt(all, DROPPED_REFRESHES),
+  }
+}
+
+export type AddressCounts = ReturnType<typeof sumAddressCounts>
+
+/**
+ * Returns the announces of several front ends without load tests and browsers: all, those from private
+ * addresses, and those from addresses that many clients share. `lastSharedAddress` is '' if there was none.
+ */
+export function sumAddressCounts(all: readonly RequestCounts[]) {
+  const [newest] = all.toSorted(
+    (a, b) => b.values[LAST_SHARED_ANNOUNCE_MS]! - a.values[LAST_SHARED_ANNOUNCE_MS]!,
+  )
+  const [wordCount = 0, ...words] = newest?.values.slice(SHARED_ADDRESS, LAST_SHARED_ANNOUNCE_MS) ?? []
+  const bytes = toBytes(Int32Array.from(words.slice(0, wordCount)))
+  return {
+    totals: {
+      all: sumAt(all, CLIENT_ANNOUNCES),
+      private: sumAt(all, PRIVATE_CLIENT_ANNOUNCES),
+      shared: sumAt(all, SHARED_ANNOUNCES),
+    },
+    lastSharedAddress: wordCount === 0 ? '' : addressText(clientAddressFromBytes(bytes)),
   }
 }
 
@@ -122,4 +147,8 @@ export function totalOf(
   outcomes = OUTCOME_NAMES,
 ): number {
   return Object.values(counts).reduce((sum, each) => outcomes.reduce((n, name) => n + each[name], sum), 0)
+}
+
+function sumAt(all: readonly RequestCounts[], index: number): number {
+  return all.reduce((sum, { values }) => sum + values[index]!, 0)
 }

@@ -339,16 +339,13 @@ export class AnnouncePipeline {
 
   private admitsAddress(request: AnnounceRequest): boolean {
     const addressClass = addressClassOf(request)
-    if (addressClass === PUBLIC_ADDRESS) return true
-    const { address, addressAt, isIpv6, words, at, arrivedMs } = request
-    this.requestCounts.addPrivateAnnounce(
-      address[addressAt + (isIpv6 ? 3 : 0)]!,
-      change.networkPortOf(words[at]!),
-      words[at + CHANGE_PEER_DETAILS_OFFSET]!,
-      words[at + CHANGE_PEER_DETAILS_OFFSET + 1]!,
-      arrivedMs,
-    )
-    return addressClass !== BOGON_ADDRESS && this.control.allowPrivate !== 'off'
+    if (addressClass === PUBLIC_ADDRESS) {
+      this.requestCounts.addAddress(request, false, false)
+      return true
+    }
+    const { allowPrivate } = this.control
+    this.requestCounts.addAddress(request, true, allowPrivate === 'on')
+    return addressClass !== BOGON_ADDRESS && allowPrivate !== 'off'
   }
 
   /** Reads the counts and selects the peers. Returns false if the swarm kept changing. */

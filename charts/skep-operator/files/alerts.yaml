@@ -41,7 +41,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} has not been healthy for 5 minutes"
-          description: A replica is down, a link is bad, a disk is full, requests fail, or a shard lacks the latest configuration. skep ctl status says which.
+          description: A replica is down, a link is bad, a disk is full, requests fail, client addresses are hidden, or a shard lacks the latest configuration. skep ctl status says which.
           runbook: docs/kubernetes/runbooks.md#skepunhealthy
       - alert: SkepRequestsFailing
         expr: max by (namespace, job, skep_cluster, problem) (skep_health_problems{problem=~"disk_stalled|commits_stalled|disk_slow|table_full|http_full|websockets_full|webtorrent_full|accounting_full|overloaded|requests_failing"}) > 0

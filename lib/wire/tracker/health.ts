@@ -43,6 +43,9 @@ const FAULT_MESSAGES = {
 }
 export type ReplicaFault = keyof typeof FAULT_MESSAGES
 
+/** The `ReplicaState.fault` of a replica that fails no requests, but does not see its clients' addresses. */
+export const ADDRESSES_HIDDEN = 'addresses_hidden'
+
 export const HEALTH_STATES = ['healthy', 'degraded', 'outage', 'unknown'] as const
 
 export type Health = {
@@ -88,6 +91,8 @@ export const HEALTH_MESSAGES = {
     not_fault_tolerant: () => 'one more failure loses the quorum',
     bad_link: (one: string, other: string, cause: string) => `the link between ${one} and ${other} ${cause}`,
     config_behind: () => 'the latest configuration is not in effect yet',
+    [ADDRESSES_HIDDEN]: (names: string) =>
+      `many clients share a few addresses on ${names}: a proxy or NAT probably hides their own`,
     ...FAULT_MESSAGES,
   },
 }
@@ -128,7 +133,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       )
         add('not_fault_tolerant')
     }
-    for (const kind of Object.keys(FAULT_MESSAGES) as ReplicaFault[]) {
+    for (const kind of [...Object.keys(FAULT_MESSAGES), ADDRESSES_HIDDEN] as Problem['kind'][]) {
       const affected = replicas.filter(({ reachable, fault }) => reachable && fault === kind)
       if (affected.length > 0) add(kind, affected)
     }
@@ -156,6 +161,11 @@ export function isOutOfService({ serving, diskFailing = false }: ReplicaState): 
   return !serving || diskFailing
 }
 
+/** True if the replica fails requests through no fault of their clients. */
+export function failsRequests({ fault = '' }: ReplicaState): boolean {
+  return fault !== '' && fault !== ADDRESSES_HIDDEN
+}
+
 /** True if the replica cannot commit changes in time, although it may have a lease. */
 export function isStalled({ fault = '' }: ReplicaState): boolean {
   return fault.endsWith('_stalled')
@@ -173,12 +183,12 @@ export function describeHealth(
   messages = HEALTH_MESSAGES,
   format: (n: number) => string = formatNumber,
 ): [string, ...string[]] {
-  const failsRequests =
+  const isFailing =
     state === 'degraded' && problems.some(({ kind }) => kind in FAULT_MESSAGES || kind === 'all_draining')
   return [
     isSharded && state === 'outage'
       ? messages.slots(format(unavailableSlots), format(SLOT_COUNT))
-      : messages[failsRequests ? 'failing' : state],
+      : messages[isFailing ? 'failing' : state],
     ...problems.map(({ kind, shard, replicas, cause }) => {
       const text =
         kind === 'bad_link'

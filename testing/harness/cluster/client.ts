@@ -6,6 +6,7 @@ import { createSocket, type Socket } from 'node:dgram'
 import { EventEmitter, once } from 'node:events'
 import type { Agent } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import {
   type AnnounceRequest,
   decodeUdpResponse,
@@ -364,7 +365,8 @@ export class ClusterClient {
       return { kind: 'scrape', connectionId, transactionId, infoHashes }
     }
     const peer = ask.peer!
-    const peerId = Buffer.alloc(20, 0x2d)
+    // Other peer IDs with this many ports would look like clients behind a proxy.
+    const peerId = Buffer.from(LOAD_TEST_PEER_ID_PREFIX.padEnd(20, '-'))
     peerId.writeUInt32BE(peer.torrent, 8)
     peerId.writeUInt32BE(peer.port, 12)
     const left = peer.seeder ? 0n : 1000n

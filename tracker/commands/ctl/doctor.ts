@@ -123,7 +123,8 @@ export function checkReplica({ name, state, warnings, notReady }: StatusResponse
 /** Checks whether NAT or a proxy hides client addresses, unless the replica's warnings name the proxy. */
 export function checkClientIpsPreserved({ load, warnings }: StatusResponse): DoctorFinding[] {
   const [all, privateCount] = [Number(load?.announces ?? 0n), Number(load?.announcesPrivate ?? 0n)]
-  if (all === 0 || warnings.some((warning) => warning.includes('X-Forwarded-For'))) return []
+  const isNamed = load?.sharedAddress || warnings.some((warning) => warning.includes('X-Forwarded-For'))
+  if (all === 0 || isNamed) return []
   const message = `${privateCount} of ${all} announces came from private addresses`
   return privateCount <= all * MAX_PRIVATE_ANNOUNCE_FRACTION
     ? [goodFinding(message)]

@@ -2,7 +2,7 @@
 // has waited, and which requests have failed through no fault of the client. It reads only existing counters.
 
 import { mapValues } from '@skep/wire/objects.ts'
-import type { ReplicaFault } from '@skep/wire/tracker/health.ts'
+import { failsRequests, type ReplicaFault } from '@skep/wire/tracker/health.ts'
 import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
@@ -95,7 +95,7 @@ export class ResultMeter {
       failedShare: this.failedShare,
       wasStalled: this.isStalled,
     })
-    const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && m.fault === '')
+    const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && !failsRequests(m))
     this.isStalled = isCommitOverdue(status) || (this.hasDiskFault && hasHealthyMember)
   }
 }

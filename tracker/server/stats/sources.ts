@@ -4,7 +4,7 @@
 import type { Logger } from '@skep/runtime/log.ts'
 import { mapValues } from '@skep/wire/objects.ts'
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
-import { sumClientCounts, sumRequestCounts, totalOf } from '../../announce/counts.ts'
+import { sumAddressCounts, sumClientCounts, sumRequestCounts, totalOf } from '../../announce/counts.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import type { UdpWorkers } from '../../frontend/udp/start.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
@@ -48,6 +48,10 @@ export type StatsSources = {
 /** Returns the outcomes of announces and scrapes, summed over all front ends. */
 export function requestCountsOf(sources: StatsSources) {
   return sumRequestCounts(frontEndCountsOf(sources))
+}
+
+export function addressCountsOf(sources: StatsSources) {
+  return sumAddressCounts(frontEndCountsOf(sources))
 }
 
 function frontEndCountsOf({ udp, http }: StatsSources) {

@@ -172,8 +172,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       intervalSeconds: servingState.intervalSecondsWithin(store.control),
       announces: BigInt(totalOf(requests.announces)),
       announcesPrivate: BigInt(requests.privateAnnounces),
-      announcesShared: BigInt(requests.sharedAnnounces),
-      announcesLoadTest: BigInt(requests.loadTestAnnounces),
+      sharedAddress: ticker.hiddenAddresses.sharedAddress,
       committedBatches: BigInt(status.committedBatchCount),
       commitWaitSeconds: status.commitLatencySumMs / 1000,
     },
@@ -183,6 +182,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       ...warningsOf(sources, status),
       ...sources.udp.floodWarnings(),
       ...sources.proxies.warnings(),
+      ...ticker.hiddenAddresses.warnings(),
       ...(sources.http?.warnings() ?? []),
     ],
   }

@@ -8,7 +8,7 @@ import { statfs } from 'node:fs/promises'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { mapValues } from '@skep/wire/objects.ts'
-import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
+import { ADDRESSES_HIDDEN, HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
 import { HISTORY_PERIODS, type HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
@@ -20,6 +20,7 @@ import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { withReadDeadline } from './deadline.ts'
+import { HiddenAddressMeter } from './hidden-addresses.ts'
 import { History } from './history.ts'
 import {
   type AdaptiveIntervalState,
@@ -29,7 +30,14 @@ import {
 } from './interval.ts'
 import { createRejectedReplicaWarner } from './rejected-connections.ts'
 import { ResultMeter } from './results.ts'
-import { countersOf, readingOf, requestCountsOf, responseCountOf, type StatsSources } from './sources.ts'
+import {
+  addressCountsOf,
+  countersOf,
+  readingOf,
+  requestCountsOf,
+  responseCountOf,
+  type StatsSources,
+} from './sources.ts'
 
 const SECOND_MS = 1000
 /**
@@ -113,6 +121,8 @@ export function startTicker(sources: StatsSources) {
   let statusReadAtMs = 0
   const readThreadStatus = withReadDeadline(replica.status)
   const results = new ResultMeter()
+  const hiddenAddresses = new HiddenAddressMeter()
+  const reportedFault = () => results.fault || (hiddenAddresses.sharedAddress && ADDRESSES_HIDDEN)
   let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
   const warnOfCopies = createRiseWarner()
   const warnOfRejectedPeers = createRejectedReplicaWarner(log)
@@ -196,7 +206,7 @@ export function startTicker(sources: StatsSources) {
     if (silentMs === 0) statusReadAtMs = monotonicMs()
     // After a freeze of the whole process, the last status is much older than the overdue read.
     const isOutdated = monotonicMs() - statusReadAtMs > status.requestTimeoutMs
-    const fault = results.fault || (isOutdated ? 'commits_stalled' : '')
+    const fault = results.fault || (isOutdated ? 'commits_stalled' : reportedFault())
     return {
       ...status,
       silentMs,
@@ -216,8 +226,13 @@ export function startTicker(sources: StatsSources) {
         replica.recordReachability(id, reachable).catch(() => {})
     }
     lastStatus = status
-    if (results.measure(countersOf(sources), store, status, lastServingAtMs > Number.NEGATIVE_INFINITY))
-      replica.reportFault(results.fault).catch(() => {})
+    const faultBefore = reportedFault()
+    const wereHidden = hiddenAddresses.sharedAddress !== ''
+    hiddenAddresses.measure(addressCountsOf(sources))
+    if (!wereHidden) for (const warning of hiddenAddresses.warnings()) log.warn(warning)
+    const hasServed = lastServingAtMs > Number.NEGATIVE_INFINITY
+    if (results.measure(countersOf(sources), store, status, hasServed) || reportedFault() !== faultBefore)
+      replica.reportFault(reportedFault()).catch(() => {})
     readyGraceMs = readinessGraceMsOf(status.members, sources.config.keepaliveMs)
     warnOfCopies(status.copiedDataDirRejectionCount, () =>
       log.warn(`connection rejected: ${status.lastCopyRejectionReason}`),
@@ -264,6 +279,7 @@ export function startTicker(sources: StatsSources) {
   const shardRoutes = new ShardRoutes(sources.store)
   return {
     results,
+    hiddenAddresses,
     readStatus,
     history: (period: HistoryPeriod) => ({
       ...histories[period].report(Date.now() / SECOND_MS),

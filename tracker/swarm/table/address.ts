@@ -63,6 +63,12 @@ export function classifyAddress(words: Int32Array, at: number, v6: boolean): num
     : classifyIpv4Address(words[at]!)
 }
 
+/** True if the address at words[at] is in 127.0.0.0/8 or is ::1. */
+export function isLoopbackAddress(words: Int32Array, at: number, v6: boolean): boolean {
+  if (!v6) return (words[at]! & 0xff) === 127
+  return (words[at]! | words[at + 1]! | words[at + 2]!) === 0 && words[at + 3] === 0x01000000
+}
+
 /** Formats an IPv4 address in dotted decimal. */
 function formatIpv4(word: number): string {
   return [0, 8, 16, 24].map((by) => (word >>> by) & 0xff).join('.')
