@@ -136,6 +136,8 @@ cluster:
       labels: {}
       # -- Annotations for the Service.
       annotations: {}
+      # -- Serve announces and scrapes over HTTP and WebSocket. With false, clients must use UDP.
+      announces: true
       # -- CIDR ranges of proxies whose X-Forwarded-For header is trusted. Required behind an Ingress or Gateway.
       trustedProxies: []
       # -- ConfigMap whose key `networks` lists more trusted ranges, one per line. Reloaded on change.

@@ -20,7 +20,7 @@ import {
 } from '@skep/tracker/swarm/table/address.ts'
 import type { Settings } from '@skep/tracker/swarm/table/settings.ts'
 import { parseAddress } from '@skep/wire/net/client-address.ts'
-import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
+import { publicAnnounceUrls, servedUrls } from '@skep/wire/tracker/public-urls.ts'
 import type { ReplicaLaunchPlan } from './cluster-plan.ts'
 
 /** Returns the banner for a single replica. */
@@ -30,10 +30,10 @@ export function singleReplicaBanner(running: RunningReplica, id: number, config:
   const ctl = ctlCommandLine('status', ports.control, config)
   const { allowPrivate } = settings()
   const tlsSuffix = config.tls === 'required' ? 's' : ''
-  const urls = ['udp', `http${tlsSuffix}`].flatMap((kind) =>
+  const urls = servedUrls(['udp', `http${tlsSuffix}`], !config.httpAnnounces).flatMap((kind) =>
     names.map((host) => announceUrlLine(kind, host, kind === 'udp' ? ports.udp : ports.http, allowPrivate)),
   )
-  urls.push(webSocketUrlLine(tlsSuffix, names[0]!, ports.http))
+  if (config.httpAnnounces) urls.push(webSocketUrlLine(tlsSuffix, names[0]!, ports.http))
   const statistics =
     config.statsPort === 'http'
       ? `http${tlsSuffix}://${names[0]}:${ports.http}/stats   (also /, /metrics, /readyz)`
@@ -107,12 +107,12 @@ export function startingMessage(config: TrackerConfig): string {
 
 /** Returns the lines with the announce URLs that follow from `--public-url`, or null if it is not set. */
 function publicUrlLines(
-  { publicUrls, tls }: TrackerConfig,
+  { publicUrls, tls, httpAnnounces }: TrackerConfig,
   replicas: readonly { readonly udpPort: number; readonly httpPort: number }[],
 ): string | null {
   if (publicUrls.length === 0) return null
   const ports = replicas.map((replica) => ({ ...replica, requiresTls: tls === 'required' }))
-  return publicAnnounceUrls(publicUrls, ports)
+  return servedUrls(publicAnnounceUrls(publicUrls, ports), !httpAnnounces)
     .map((url) => `    ${url}`)
     .join('\n')
 }
@@ -164,12 +164,13 @@ export function clusterBanner(
   const shardCount = new Set(rows.map(({ shard }) => shard)).size
   // Every replica serves every torrent, so the URLs of a sharded cluster are limited to those of shard 0.
   const listedRows = rows.slice(0, rows.length / shardCount)
-  const urls = ['udp', `http${tlsSuffix}`].flatMap((kind) =>
+  const urls = servedUrls(['udp', `http${tlsSuffix}`], !config.httpAnnounces).flatMap((kind) =>
     listedRows.map((row) =>
       announceUrlLine(kind, names[0]!, kind === 'udp' ? row.udpPort : row.httpPort, row.allowPrivate),
     ),
   )
-  urls.push(...listedRows.map((row) => webSocketUrlLine(tlsSuffix, names[0]!, row.httpPort)))
+  if (config.httpAnnounces)
+    urls.push(...listedRows.map((row) => webSocketUrlLine(tlsSuffix, names[0]!, row.httpPort)))
   const shardsLine =
     shardCount === 1
       ? ''

@@ -182,6 +182,12 @@ const UDP_SERVICE_SCHEMA = serviceSchema('udp', {
 })
 const HTTP_SERVICE_SCHEMA = serviceSchema('http', {
   port: fieldWithCrdDefault(HTTP_PORT_SCHEMA, 8168, SERVICE_PORT_DESCRIPTION),
+  announces: fieldWithOperatorDefault(
+    BOOLEAN_SCHEMA,
+    true,
+    'Serve announces and scrapes over HTTP and WebSocket. With false, clients must use UDP, and the ' +
+      'Service is only for the web UI and the APIs.',
+  ),
   trustedProxies: fieldWithOperatorDefault(
     listWithMaxItems(cidrSchema('10.0.0.0/8'), 64),
     [],

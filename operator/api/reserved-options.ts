@@ -39,6 +39,7 @@ export const SPEC_FIELD_BY_RESERVED_OPTION: Readonly<Record<string, string>> = {
   hsts: 'spec.tls.hsts',
   'allow-list': 'a TorrentPolicy',
   'deny-list': 'a TorrentPolicy',
+  'http-announces': 'spec.services.http.announces',
   'trusted-proxies': 'spec.services.http.trustedProxies',
   'trusted-proxies-file': 'spec.services.http.trustedProxiesConfigMap',
   config: '',

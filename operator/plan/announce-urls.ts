@@ -1,6 +1,6 @@
 // Derives the URLs at which clients outside Kubernetes reach a cluster.
 
-import { isPublicUrl, publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
+import { isPublicUrl, publicAnnounceUrls, servedUrls } from '@skep/wire/tracker/public-urls.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import type { ObservedService } from '../api/observed.ts'
 import type { PlannerView } from './view.ts'
@@ -15,7 +15,7 @@ function configuredAnnounceUrls({ options, services, tls }: SpecWithDefaults): s
     httpPort: services.http.port,
     requiresTls: tls.mode === 'required',
   }
-  return publicAnnounceUrls(values, [ports])
+  return servedUrls(publicAnnounceUrls(values, [ports]), !services.http.announces)
 }
 
 /**
@@ -42,5 +42,5 @@ export function externalAnnounceUrls(v: PlannerView): string[] {
     ...v.observed.services.flatMap((service) => urlsOf(service, nodes)),
     ...perReplica.flatMap(({ exposure }) => (exposure === undefined ? [] : urlsOf(exposure, []))),
   ]
-  return [...new Set(urls)]
+  return servedUrls([...new Set(urls)], !v.spec.services.http.announces)
 }

@@ -53,6 +53,10 @@ test('announce URLs come from public-url, or else from load balancers, node port
     'http://192.0.2.1:30001/announce',
   ])
   assert.equal(urlsOf('hostNetwork=true', { type: 'ClusterIP' })?.[0], 'http://192.0.2.0:8168/announce')
+  assert.equal(urlsOf('services.http.announces=false', balanced), undefined)
+  assert.deepEqual(urlsOf('services.http.announces=false options.public-url=t.example', balanced), [
+    'udp://t.example:6969/announce',
+  ])
   assert.equal(urlsOf('', { type: 'ClusterIP' }), undefined)
   assert.equal(urlsOf('', { type: 'LoadBalancer', nodePort: 30_001 }), undefined)
 })

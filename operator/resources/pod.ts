@@ -172,6 +172,7 @@ function buildTrackerContainer(s: SpecWithDefaults): object {
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
       ...trackerTlsFlags(s),
       ...(hasProxiesFile ? [`--trusted-proxies-file=${PROXIES_MOUNT_PATH}/networks`] : []),
+      ...(s.services.http.announces ? [] : ['--http-announces=off']),
       // By default, /stats and /metrics move to the health port, which no Service exposes.
       ...(s.options['stats-port'] === 'http' ? [] : ['--stats-port=health']),
     ],

@@ -8,7 +8,7 @@ export const OUTCOME_HELP = {
   served: 'Got a response that needed no commit',
   committed: 'Changed its swarm and got a response after the commit',
   shed: 'An anonymous join over the rate limit, which got peers and a short interval but was not stored',
-  invalid: 'Was malformed',
+  invalid: 'Was malformed, or used HTTP while that is turned off',
   no_client_address: 'Came through a trusted proxy that sent no client address',
   denied_network: 'Came from a denied network',
   denied_address: 'Came from a bogon address, or from a private one while those are disabled',

@@ -211,6 +211,12 @@ const UDP_OPTIONS = optionGroup('UDP', {
 })
 
 const HTTP_OPTIONS = optionGroup('HTTP', {
+  httpAnnounces: {
+    type: SWITCH,
+    default: true,
+    description:
+      'Announces and scrapes over HTTP and WebSocket. With off, they fail and only UDP URLs are listed. The port still serves the web UI, the APIs, probes and metrics. Use the same value on all replicas.',
+  },
   intervalMinSeconds: {
     flag: 'interval-min',
     type: secondsOption(0, 86_400),

@@ -13,6 +13,8 @@ export function optionConflictError(config: TrackerConfig): string | null {
 function valueConflictError(config: TrackerConfig): string | null {
   if (config.intervalMaxSeconds < config.intervalSeconds)
     return `--interval-max (${config.intervalMaxSeconds}s) is below --interval (${config.intervalSeconds}s)`
+  if (config.fullScrape && !config.httpAnnounces)
+    return '--full-scrape needs --http-announces on, because UDP has no full scrape'
   for (const key of ['backupIntervalMs', 'maxBackupFiles', 'backupCredentials'] as const)
     if (config.backupDir === null && config[key] !== OPTIONS[key].default)
       return `--${OPTIONS[key].flag} needs --backup-dir FOLDER, which enables periodic backups`

@@ -125,6 +125,6 @@ function neighborTiersOf(replicas: readonly Neighbor[], v6: boolean): string[][]
     })
   const preferred = endpoints(v6)
   const found = preferred.length > 0 ? preferred : endpoints(!v6)
-  // Port 0 means that the replica has not opened the port.
+  // Port 0 means that the replica has not opened the port, or takes no announces there.
   return announceTiersOf(found).filter(([url]) => !url!.endsWith(':0/announce'))
 }

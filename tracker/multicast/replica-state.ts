@@ -116,6 +116,7 @@ function replicaStateFromStatus({
   bootstrapPendingReason,
   udpPort,
   httpPort,
+  udpOnly,
   hosts: listenAddresses,
 }: StatusResponse): ReplicaState | string {
   if (raft === undefined) return `the replica is not a cluster member yet: ${bootstrapPendingReason}`
@@ -129,7 +130,7 @@ function replicaStateFromStatus({
     memberNames,
     shortMemberId,
     udpPort,
-    httpPort,
+    httpPort: udpOnly ? 0 : httpPort,
     listenAddresses,
   }
 }

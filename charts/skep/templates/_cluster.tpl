@@ -17,6 +17,9 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- if eq (toString .Values.cluster.passkeys) "required" }}true{{ end -}}
 {{- end -}}
 
+{{/* Non-empty if clients must use UDP. */}}
+{{- define "skep.udpOnly" -}}{{ if eq (toString .Values.cluster.services.http.announces) "false" }}yes{{ end }}{{- end -}}
+
 {{/* Non-empty if clients must use HTTPS. */}}
 {{- define "skep.httpsOnly" -}}{{ if eq (toString .Values.cluster.tls.mode) "required" }}yes{{ end }}{{- end -}}
 

@@ -30,7 +30,7 @@ namespace: {{ .Release.Namespace }}
 {{- fail "cluster.passkeys is required, so agents need agents.clientKeySecret: a Secret whose client.key entry holds the key from `skep ctl keys add agents --json` (docs/kubernetes/agents.md)" }}
 {{- end }}
 {{- /* A user-provided or cert-manager certificate may not cover the Service name, so agents use UDP unless agents.tracker is set. */ -}}
-{{- $https := and (include "skep.httpsOnly" $) (include "skep.caSecret" $) (not .tracker) }}
+{{- $https := and (include "skep.httpsOnly" $) (include "skep.caSecret" $) (not .tracker) (not (include "skep.udpOnly" $)) }}
 {{- if not $perNode }}
 # Headless Service that gives each agent a stable DNS name.
 apiVersion: v1

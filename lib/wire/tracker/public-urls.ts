@@ -48,3 +48,8 @@ export function publicAnnounceUrls(
   const webSocket = http.map((url) => url.replace(/^http/, 'ws'))
   return [...new Set([...udp, ...http, ...webSocket])].map((url) => `${url}/announce`)
 }
+
+/** Returns the announce URLs that work. `isUdpOnly` is true with `--http-announces off`. */
+export function servedUrls(urls: readonly string[], isUdpOnly: boolean): string[] {
+  return urls.filter((url) => !isUdpOnly || url.startsWith('udp'))
+}

@@ -5,6 +5,7 @@ import {
   type AnnouncePorts,
   PASSKEY_PLACEHOLDER,
   publicAnnounceUrls,
+  servedUrls,
 } from '@skep/wire/tracker/public-urls.ts'
 
 export type AnnounceEndpoint = AnnouncePorts & { readonly host: string }
@@ -21,15 +22,16 @@ type Membership = { readonly members: readonly Member[]; readonly memberId: bigi
 /** Returns the fields of the status that have URLs. */
 export function clusterUrlsOf(status: StatusResponse) {
   const ports = announcePortsOf(status)
-  const known = clusterAnnounceTiers(status, ports)
+  // The web UI needs the HTTP URLs, even if they take no announces.
+  const known = clusterAnnounceTiers({ ...status, udpOnly: false }, ports)
   // A standalone replica has no advertised address, so fall back to loopback.
-  const announceUrls = (known.length > 0 ? known : announceTiersOf([{ ...ports, host: '127.0.0.1' }])).flat()
-  const httpBases = announceUrls.flatMap((url) => /^(http.*)\/announce$/.exec(url)?.[1] ?? [])
+  const allUrls = (known.length > 0 ? known : announceTiersOf([{ ...ports, host: '127.0.0.1' }])).flat()
+  const announceUrls = servedUrls(allUrls, status.udpOnly)
   const scheme = status.certificate ? 'https' : 'http'
   return {
     announceUrls,
     passkeyUrls: [
-      ...httpBases.map((base) => `${base}/t/${PASSKEY_PLACEHOLDER}/announce`),
+      ...httpBasesOf(announceUrls).map((base) => `${base}/t/${PASSKEY_PLACEHOLDER}/announce`),
       // UDP carries the passkey as URL data (BEP 41).
       ...announceUrls.filter((url) => url.startsWith('udp')).map((url) => `${url}?t=${PASSKEY_PLACEHOLDER}`),
     ],
@@ -38,11 +40,15 @@ export function clusterUrlsOf(status: StatusResponse) {
       ...memberAnnounceEndpoints(status.raft, ports)
         .filter(({ isShifted }) => !isShifted)
         .map(({ name, host, httpPort }) => [name, `${scheme}://${host}:${httpPort}/app`] as const),
-      ...(status.publicUrls.length > 0 ? httpBases : []).map(
+      ...(status.publicUrls.length > 0 ? httpBasesOf(allUrls) : []).map(
         (base) => [base.split('/')[2]!, `${base}/app`] as const,
       ),
     ]),
   }
+}
+
+function httpBasesOf(announceUrls: readonly string[]): string[] {
+  return announceUrls.flatMap((url) => /^(http.*)\/announce$/.exec(url)?.[1] ?? [])
 }
 
 /** Returns the announce ports from a replica's status. */
@@ -109,13 +115,16 @@ export function announceTiersOf(endpoints: readonly AnnounceEndpoint[], only?: A
  * members' addresses. Returns none if neither is known.
  */
 export function clusterAnnounceTiers(
-  { raft, publicUrls }: Pick<StatusResponse, 'raft' | 'publicUrls'>,
+  { raft, publicUrls, udpOnly }: Pick<StatusResponse, 'raft' | 'publicUrls' | 'udpOnly'>,
   ports: AnnouncePorts,
   only?: AnnounceProtocol,
 ): string[][] {
   const members = memberAnnounceEndpoints(raft, ports)
-  if (publicUrls.length === 0) return announceTiersOf(members, only)
-  return publicAnnounceUrls(publicUrls, members.length > 0 ? members : [ports])
+  const urls =
+    publicUrls.length === 0
+      ? announceTiersOf(members).flat()
+      : publicAnnounceUrls(publicUrls, members.length > 0 ? members : [ports])
+  return servedUrls(urls, udpOnly)
     .filter((url) => url.startsWith(only ?? ''))
     .map((url) => [url])
 }

@@ -33,7 +33,7 @@ export const ANNOUNCE_LIST_COMMANDS: readonly CtlSubcommand[] = [
       ],
       ['--dns', 'Print DNS records that tell clients the tracker ports of these hosts (BEP 34).'],
     ],
-    configKeys: [...CONNECTION_CONFIG_KEYS, 'udpPort', 'httpPort'],
+    configKeys: [...CONNECTION_CONFIG_KEYS, 'udpPort', 'httpPort', 'httpAnnounces'],
     isOffline: (args) => args.length > 0,
     run: runAnnounceList,
   },
@@ -49,12 +49,15 @@ async function runAnnounceList(
   const { udpPort, httpPort } = config
   const ports: AnnouncePorts = { udpPort, httpPort }
   const only = parseChoice('--only', options.only, ANNOUNCE_PROTOCOLS)
+  const status = hosts.length === 0 ? await client.status({}) : null
+  const isUdpOnly = status?.udpOnly ?? !config.httpAnnounces
+  if (isUdpOnly && (only ?? 'udp') !== 'udp')
+    throw new ExitError(`cannot list ${only} URLs: --http-announces is off, so use --only udp`)
   let tiers = announceTiersOf(
     hosts.map((host) => parseAnnounceEndpoint(host, ports)),
-    only,
+    isUdpOnly ? 'udp' : only,
   )
-  if (hosts.length === 0) {
-    const status = await client.status({})
+  if (status !== null) {
     tiers = clusterAnnounceTiers(status, announcePortsOf(status), only)
     if (tiers.length === 0)
       throw new ExitError(
@@ -132,7 +135,11 @@ function announceUrlAdviceLines(urls: readonly string[]): string[] {
           `${localHost} is a local address. For public URLs, give the public host names: skep ctl announce-list tracker0.example.org tracker1.example.org`,
         ]),
     'Each URL is a separate tier, so a client that gets no response tries the next. One host name with several addresses gives no UDP failover. Add AAAA records only if IPv6 is as reliable as IPv4.',
-    'Transmission, rTorrent and qBittorrent announce to every tier; --only udp halves their announces.',
-    'ws:// URLs are for browsers (WebTorrent); other clients ignore them.',
+    ...(urls.every((url) => url.startsWith('udp'))
+      ? []
+      : [
+          'Transmission, rTorrent and qBittorrent announce to every tier; --only udp halves their announces.',
+          'ws:// URLs are for browsers (WebTorrent); other clients ignore them.',
+        ]),
   ]
 }

@@ -43,6 +43,7 @@ export function formatStatusTable(
     udpPort,
     httpPort,
     httpsOnly,
+    udpOnly,
     publicUrls,
     passkeys,
     shard,
@@ -105,7 +106,7 @@ export function formatStatusTable(
         ...describeMember(member, raft?.leaderId ?? 0n, self && linkFrom(self, member)),
       ].join(', '),
     ]),
-    ...announceTierRows({ raft, publicUrls }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
+    ...announceTierRows({ raft, publicUrls, udpOnly }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
   )
   return formatColumns(rows)
 }
@@ -137,7 +138,7 @@ function formatMemberIdSuffix(member: Member | undefined): string {
  * are none, points to `announce-list`.
  */
 function announceTierRows(
-  status: Pick<StatusResponse, 'raft' | 'publicUrls'>,
+  status: Pick<StatusResponse, 'raft' | 'publicUrls' | 'udpOnly'>,
   ports: AnnouncePorts,
 ): string[][] {
   if (status.raft === undefined || ports.udpPort === 0) return []
@@ -146,7 +147,9 @@ function announceTierRows(
     return [
       [
         'announce',
-        `UDP port ${ports.udpPort}, HTTP port ${ports.httpPort}; for URLs, run skep ctl announce-list HOST`,
+        status.udpOnly
+          ? `UDP port ${ports.udpPort}; for URLs, run skep ctl announce-list --only udp HOST`
+          : `UDP port ${ports.udpPort}, HTTP port ${ports.httpPort}; for URLs, run skep ctl announce-list HOST`,
       ],
     ]
   return tiers.map(([url], i) => [i === 0 ? 'announce' : '', `tier ${i + 1}: ${url}`])

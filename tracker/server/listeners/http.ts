@@ -107,8 +107,7 @@ export async function openHttp(
         namedPeers: options.namedPeers,
       }),
       webUiFile,
-      webSockets: web.upgrade,
-      rejectWebSocket,
+      ...(options.httpAnnounces !== false && { webSockets: web.upgrade, rejectWebSocket }),
       onError: (err) => log.error({ err }, 'an HTTP request failed'),
     })
   // Another socket can get a port that the system has picked, once the startup server has closed it.

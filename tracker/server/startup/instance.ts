@@ -3,14 +3,14 @@
 import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Instance } from '@skep/runtime/instances.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
-import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
+import { publicAnnounceUrls, servedUrls } from '@skep/wire/tracker/public-urls.ts'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import type { AnnounceListeners } from './base-services.ts'
 
 /** Returns the replica's entry. `announce` is missing until the replica has opened those ports. */
 export function trackerInstanceOf(
-  { dataDir, networkKeyFile, controlHost, publicUrls, tls, shard }: TrackerConfig,
+  { dataDir, networkKeyFile, controlHost, publicUrls, tls, shard, httpAnnounces }: TrackerConfig,
   controlPort: number,
   announce?: AnnounceListeners,
 ): Instance {
@@ -30,6 +30,6 @@ export function trackerInstanceOf(
     ...instance,
     httpUrl: `http${requiresTls ? 's' : ''}://${endpoint(announce.hosts[0]!, announce.httpPort)}`,
     // Every replica serves every torrent, so the URLs of shard 0 suffice.
-    announceUrls: shard ? [] : urls.filter((url) => !url.startsWith('ws')),
+    announceUrls: shard ? [] : servedUrls(urls, !httpAnnounces).filter((url) => !url.startsWith('ws')),
   }
 }

@@ -37,6 +37,7 @@ export function startStatusReporter(sources: StatsSources, readHealth: () => Pro
         hosts: [...sources.http.hosts],
       }),
       httpsOnly: controlListener.tls?.mode === 'required',
+      udpOnly: !config.httpAnnounces,
       faultsDisabled: !sources.allowsFaults,
       publicUrls: [...config.publicUrls],
     }),

@@ -25,7 +25,7 @@ spec:
         - announce
         - --timeout={{ $timeout }}
         - udp://{{ $cluster }}-udp.{{ .Release.Namespace }}:{{ $services.udp.port | default 6969 }}
-        {{- if or (not $https) $caSecret }}
+        {{- if and (not (include "skep.udpOnly" .)) (or (not $https) $caSecret) }}
         - {{ ternary "https" "http" (ne $https "") }}://{{ $cluster }}-http.{{ .Release.Namespace }}:{{ $services.http.port | default 8168 }}/announce
         {{- end }}
       {{- include "skep.smallContainer" . | nindent 6 }}

@@ -353,6 +353,15 @@ describe('Helm chart', () => {
       storageClassName: 'fast',
       resources: { requests: { storage: '1Ti' } },
     })
+    // Neither agents nor the test use HTTP if the cluster serves only UDP.
+    const udpOnly = await renderManifests(
+      ...toSetFlags({
+        'agents.replicas': 1,
+        'cluster.tls.mode': 'required',
+        'cluster.services.http.announces': false,
+      }),
+    )
+    assert.doesNotMatch(JSON.stringify(udpOnly), /https?:[^"]*\/announce/)
     // Agents on a cluster that requires TLS and passkeys.
     await assert.rejects(
       renderManifests(...toSetFlags({ 'agents.replicas': 1, 'cluster.passkeys': 'required' })),

@@ -62,6 +62,8 @@ export type HttpTrackerOptions = Omit<PipelineOptions, 'commitQueue' | 'peerRefr
   readonly minIntervalSeconds: number
   /** If true, a scrape without info_hash returns all torrents. */
   readonly fullScrape: boolean
+  /** If false, only the tracker API may announce and scrape. */
+  readonly httpAnnounces?: boolean
   readonly topTalkers?: SharedArrayBuffer
   /** Access to the other shards. If absent, this shard must own every torrent. */
   readonly shards?: ShardClient
@@ -151,6 +153,10 @@ export class HttpTracker {
     arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs),
   ): boolean {
     this.setCurrentRequest(kind, responder.codec)
+    if (this.options.httpAnnounces === false && responder.codec === null) {
+      this.encodeFailure(outcomes.INVALID, 'this tracker serves only UDP: use its udp:// announce URL')
+      return true
+    }
     this.pipeline.beginBatch(nowMs)
     this.request.arrivedMs = arrivedAtMs
     const result =

@@ -73,7 +73,8 @@ export function announceUrls(host: string, udpPort: number, secure: boolean): re
 }
 
 function announceUrlsHtml(urls: readonly string[]): string {
-  return `<p>Add each URL to your torrent as a separate tier. The last one is for WebTorrent clients.</p>
+  const note = urls.at(-1)?.startsWith('ws') ? ' The last one is for WebTorrent clients.' : ''
+  return `<p>Add each URL to your torrent as a separate tier.${note}</p>
 ${urls.map((url) => `<code>${escapeHtml(url)}</code>`).join('\n')}`
 }
 

@@ -3,7 +3,7 @@
 
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
-import { publicAnnounceUrls } from '@skep/wire/tracker/public-urls.ts'
+import { publicAnnounceUrls, servedUrls } from '@skep/wire/tracker/public-urls.ts'
 import { headerValue, type RequestHead } from '../request/messages.ts'
 import { announceUrls, CONTENT_SECURITY_POLICY, type Stats, startPage, statsPage } from './html.ts'
 
@@ -13,6 +13,8 @@ export type PageDataSources = {
   readonly udpPort: number
   /** The values of `--public-url`. Without them, announce URLs use the request's Host header. */
   readonly publicUrls?: readonly string[]
+  /** If false, only UDP announce URLs are shown. */
+  readonly httpAnnounces?: boolean
   /** With `health`, the health port serves the statistics and metrics instead of this port. */
   readonly statsPort?: 'http' | 'health'
   /** Returns a file of the web UI, or null if there is none at `path`. */
@@ -87,10 +89,11 @@ export async function renderPage(
   sources: PageDataSources & { readonly httpPort: () => number },
 ): Promise<Page> {
   const { version, udpPort, ready, publicUrls = [] } = sources
-  const announce =
+  const urls =
     publicUrls.length === 0
       ? announceUrls(host, udpPort, secure)
       : publicAnnounceUrls(publicUrls, [{ udpPort, httpPort: sources.httpPort(), requiresTls: secure }])
+  const announce = servedUrls(urls, sources.httpAnnounces === false)
   const hidesStats = sources.statsPort === 'health'
   if (hidesStats && (path === '/stats' || path === '/metrics')) {
     // The announce URLs are public, and `skep swarms register` reads them from /stats.

@@ -215,6 +215,13 @@ export declare type StatusResponse = Message<"skep.cluster.v1.StatusResponse"> &
    * @generated from field: skep.cluster.v1.LocalShard shard = 30;
    */
   shard?: LocalShard | undefined;
+
+  /**
+   * The replica rejects announces and scrapes over HTTP and WebSocket, because --http-announces is off.
+   *
+   * @generated from field: bool udp_only = 35;
+   */
+  udpOnly: boolean;
 };
 
 /**
@@ -401,6 +408,13 @@ export declare type StatusResponseJson = {
    * @generated from field: skep.cluster.v1.LocalShard shard = 30;
    */
   shard?: LocalShardJson;
+
+  /**
+   * The replica rejects announces and scrapes over HTTP and WebSocket, because --http-announces is off.
+   *
+   * @generated from field: bool udp_only = 35;
+   */
+  udpOnly?: boolean;
 };
 
 /**
