@@ -61,7 +61,7 @@ test('ctl status, settings, access, snapshot, doctor and stop --purge work again
   )
 
   assert.match(
-    (await ctl('access', 'deny', 'add', `magnet:?xt=urn:btih:${INFO_HASH_HEX}`)).out,
+    (await ctl('access', 'deny', 'add', `magnet:?xt=urn:btih:${INFO_HASH_HEX}`, '--yes')).out,
     /active: 1 entry, revision 1/,
   )
   assert.match((await get(announcePath(7001))).text, /failure reason/)

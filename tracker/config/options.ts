@@ -177,7 +177,7 @@ const ACCESS_OPTIONS = optionGroup('Access control', {
     flag: 'deny-list',
     type: OPTIONAL_FILE,
     default: null,
-    description: 'File of info_hashes to reject; their peers are removed. Reloaded on change.',
+    description: 'File of info_hashes to reject; their swarms are hidden. Reloaded on change.',
   },
   denyNetworksFile: {
     flag: 'deny-networks',

@@ -38,7 +38,7 @@ import { EntryApplier } from './machine/apply.ts'
 import { memberOfOwnerBit } from './peers/socket-owners.ts'
 import { Announcer } from './queries/announce.ts'
 import { WebAnnouncer, writeWebChangeRecord } from './queries/web-announce.ts'
-import { type AccessOperation, ALLOW_LIST, DENY_LIST } from './table/access.ts'
+import { ALLOW_LIST, DENY_LIST } from './table/access.ts'
 import {
   CHANGE_PASSKEY_OFFSET,
   CHANGE_PEER_DETAILS_OFFSET,
@@ -54,6 +54,7 @@ import {
 } from './table/change.ts'
 import { MAX_CLUSTER_VERSION } from './table/cluster-version.ts'
 import { tableLimitsForMemory, UNITS_PER_PAGE } from './table/layout.ts'
+import type { AccessOperation } from './table/list-operations.ts'
 import { encodePublicationRecord, readPublication } from './table/publications.ts'
 import { DEFAULT_SETTINGS } from './table/settings.ts'
 import { allocateTableBuffers, Store } from './table/store.ts'

@@ -101,7 +101,7 @@ const CONFIGURATION_CASES = {
     const expect = async (torrents: string[], response?: RegExp) => {
       for (const infoHash of torrents) await d.announce({ infoHash }, undefined, response)
     }
-    await d.succeeds(`access deny add ${first.join(' ')}`)
+    await d.succeeds(`access deny add ${first.join(' ')} --yes`)
     await expect(first, FAILURE)
     await eventually(d, 'access deny list', new RegExp(first[0]!))
     await d.succeeds(`access deny remove ${first.join(' ')}`)
@@ -111,6 +111,18 @@ const CONFIGURATION_CASES = {
     await expect(second, FAILURE)
     await d.succeeds('access deny off')
     await expect(second)
+    assert.match(
+      await d.fails('access deny on'),
+      new RegExp(`rejects ${d.shardCount} live swarm.*--yes`, 's'),
+    )
+    await d.succeeds('access deny on --yes')
+    await expect(second, FAILURE)
+    assert.match(
+      await d.succeeds(`swarms delete ${second.join(' ')} --yes`),
+      new RegExp(`${d.shardCount} peer`),
+    )
+    await d.succeeds('access deny clear')
+    for (const infoHash of second) await d.announce({ infoHash, port: 2 }, undefined, /5:peersle/)
   },
 
   async 'passkeys count the bytes of every shard, until they are revoked'(d: TestDeployment) {

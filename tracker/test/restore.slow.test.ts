@@ -137,7 +137,7 @@ test('credentials survive a restore only if the backup includes them, and a rest
   assert.equal((await ctl('passkeys', 'import', csv, ...here)).code, 0)
   const issued = /\/t\/([\w-]+)/.exec((await ctl('passkeys', 'add', 'bob', ...here)).text)![1]!
   const token = /skep_[\w-]+/.exec((await ctl('token', 'add', 'ops', ...here)).text)![0]
-  await ctl('settings', 'set', 'passkeys=required', ...here)
+  await ctl('settings', 'set', 'passkeys=required', '--yes', ...here)
   assert.match((await ctl('snapshot', 'save', plain, ...here)).text, /without credentials/)
   assert.match((await ctl('snapshot', 'save', full, '--with-credentials', ...here)).text, /with credentials/)
   const warning = /no credentials, so all passkeys.* become invalid/

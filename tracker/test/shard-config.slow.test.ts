@@ -94,14 +94,14 @@ test('a new passkey, an allowed torrent and a revocation are in effect when they
   const results: string[] = []
   for (let i = 0; i < 20; i++) {
     const infoHash = await torrentOf(1)
-    await succeed('access', 'allow', 'add', infoHash)
+    await succeed('access', 'allow', 'add', infoHash, '--yes')
     const allowed = await announce(i % 3, infoHash)
     const passkey = await addPasskey(`user${i}`)
     const added = await announce(i % 3, infoHash, passkey)
     await succeed('passkeys', 'revoke', `user${i}`)
     results.push(`${allowed} ${added} ${await verdictOf(1, infoHash, passkey)}`)
   }
-  await succeed('access', 'allow', 'off')
+  await succeed('access', 'allow', 'clear')
   assert.deepEqual(results, Array(20).fill('served served rejected'))
 })
 
@@ -114,8 +114,8 @@ test('names a shard that lacks a revocation, which fails only temporarily for a 
     addPasskey('added'),
     ...[
       ['passkeys', 'revoke', 'revoked'],
-      ['access', 'deny', 'add', randomBytes(20).toHex()],
-      ['access', 'networks', 'add', '192.0.2.0/24'],
+      ['access', 'deny', 'add', randomBytes(20).toHex(), '--yes'],
+      ['access', 'networks', 'add', '192.0.2.0/24', '--yes'],
       ['settings', 'set', 'numwant-max=99'],
     ].map((args) => ctlAt(replicaOf(0), ...args)),
   ])
@@ -150,7 +150,7 @@ test('a long list reaches every shard and a backup, and later changes send only 
   const file = join(folder, 'list.txt')
   const replace = (hashes: string[]) => {
     writeFileSync(file, hashes.join('\n'))
-    return succeed('access', 'allow', 'replace', file)
+    return succeed('access', 'allow', 'replace', file, '--yes')
   }
   const verdicts = () => Promise.all([listed, removed, unlisted].map((infoHash) => verdictOf(2, infoHash)))
   const logBytes = async () =>
@@ -184,7 +184,7 @@ test('a long list reaches every shard and a backup, and later changes send only 
     'the restored cluster has another list',
   )
 
-  await succeed('access', 'allow', 'off')
+  await succeed('access', 'allow', 'clear')
   assert.deepEqual(await verdicts(), ['served', 'served', 'served'])
 })
 

@@ -88,7 +88,7 @@ async function startPrivateTrackers(bench: Bench, count: number) {
       'time, s': (performance.now() - startMs) / 1000,
       'added memory, MB': (residentBytes([server.program.pid]) - bytesBefore) / 1e6,
     })
-    await ctl('settings', 'set', 'passkeys=required')
+    await ctl('settings', 'set', 'passkeys=required', '--yes')
     trackers.push(await preloadTracker(bench, server, { work: ANNOUNCES_ONLY, wrapSockets }))
   }
   return trackers

@@ -10,12 +10,15 @@ import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 import type { Logger } from '@skep/runtime/log.ts'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
+import { serveAffectedSwarms } from '../../shard/api/affected-swarms.ts'
 import { ALLOW_LIST, DENY_LIST } from '../../swarm/table/access.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { type ClusterStateEditor, createClusterStateEditor } from '../control/changes.ts'
+import { previewListChange } from '../control/list-preview.ts'
 import {
   type AccessFileWatcher,
   MAX_LIST_FILE_BYTES,
@@ -38,6 +41,8 @@ const LEADER_COMMIT_WAIT_MS = 10_000
 export type AccessListName = 'allow' | 'deny' | 'networks'
 
 type StartupListFile = Awaited<ReturnType<typeof readStartupListFile>>
+
+type ListFile = Pick<StartupListFile, 'path' | 'listId' | 'flagName'>
 
 export type AccessFileWatchers = {
   /**
@@ -90,7 +95,7 @@ export async function loadAccessListFiles(
           digestPath,
           log,
           commitList: ({ packedEntries }: AccessListEntries) =>
-            commitList(changes, initial.listId, packedEntries),
+            commitList(changes, initial, packedEntries, log),
           activeEntryCount: () => changes.accessListSummary(initial.listId).entries,
         }
         watched.set(initial.listName, await watchAccessFile(options))
@@ -140,14 +145,32 @@ const UNREADABLE_LIST_HINT = 'The replica cannot start with this list: fix the f
 
 async function commitList(
   changes: ClusterStateEditor,
-  list: AccessOrNetworkList,
+  file: ListFile,
   bytes: Uint8Array,
+  log: Logger,
 ): Promise<void> {
   // Skip the commit if the leader already committed the same list from its own file. On a follower the commit
   // would fail, because only the leader can change lists.
-  if (await changes.isAccessListEqual(list, bytes)) return
-  const changed = await changes.changeAccessList(list, 'replace', null, bytes)
+  if (await changes.isAccessListEqual(file.listId, bytes)) return
+  const changed = await replaceList(changes, file, bytes, log)
   if (changed.kind !== 'done') throw new Error(changed.reason)
+}
+
+/** Replaces a list with its file's entries. Nobody can confirm that, so its consequences are logged. */
+async function replaceList(
+  changes: ClusterStateEditor,
+  { path, listId, flagName }: ListFile,
+  bytes: Uint8Array,
+  log: Logger,
+) {
+  const { store } = changes
+  const preview = await previewListChange(store, serveAffectedSwarms(store, null), listId, 'replace', bytes)
+  const changed = await changes.changeAccessList(listId, 'replace', null, bytes)
+  const list = listId === DENIED_NETWORKS_LIST ? 'ACCESS_LIST_NETWORKS' : undefined
+  const text = describeConsequences('ChangeAccess', { list }, preview).join(' ')
+  if (changed.kind === 'done' && text !== '')
+    log[preview.swarms > 0 ? 'warn' : 'info']({ file: path }, `${flagName}: the list was replaced. ${text}`)
+  return changed
 }
 
 /**
@@ -171,7 +194,7 @@ async function commitStartupList(
   while (!signal.aborted) {
     const { revision } = changes.accessListSummary(listId)
     if (await changes.isAccessListEqual(listId, parsedEntries.packedEntries)) break
-    const changed = await changes.changeAccessList(listId, 'replace', null, parsedEntries.packedEntries)
+    const changed = await replaceList(changes, { path, listId, flagName }, parsedEntries.packedEntries, log)
     if (changed.kind === 'done') break
     if (changed.kind === 'full' || changed.kind === 'invalid')
       throw new UsageError(`${flagName} ${path}: ${changed.reason}. ${UNREADABLE_LIST_HINT}`)

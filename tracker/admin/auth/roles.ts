@@ -61,6 +61,7 @@ export const METHOD_ACCESS_RULES: { readonly [K in keyof (typeof Cluster)['metho
   top: unauditedRule('operator'),
   changeSettings: auditedRule('operator'),
   changeAccess: auditedRule('operator'),
+  deleteSwarm: auditedRule('operator'),
   changeHybridPairs: auditedRule('operator'),
   snapshot: auditedRule('operator'),
   // SaveSnapshot needs the operator role and is audited, because a backup contains all peers.

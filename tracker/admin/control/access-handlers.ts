@@ -4,10 +4,13 @@ import { randomInt } from 'node:crypto'
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { AccessList, AccessOperation, type Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { ALLOW_LIST, DENY_LIST, type AccessOperation as Operation } from '../../swarm/table/access.ts'
+import type { CountSwarms } from '../../shard/api/affected-swarms.ts'
+import { ALLOW_LIST, DENY_LIST } from '../../swarm/table/access.ts'
+import type { AccessOperation as Operation } from '../../swarm/table/list-operations.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { assertChangeSucceeded } from './errors.ts'
+import { previewListChange } from './list-preview.ts'
 
 /** Maximum number of info_hashes in one response. */
 const MAX_ACCESS_PAGE_SIZE = 131_072
@@ -16,11 +19,20 @@ const ACCESS_OPERATION_BY_PROTO_ENUM: Readonly<Record<number, Operation>> = {
   [AccessOperation.REPLACE]: 'replace',
   [AccessOperation.ADD]: 'add',
   [AccessOperation.REMOVE]: 'remove',
-  [AccessOperation.OFF]: 'off',
+  [AccessOperation.ON]: 'activate',
+  [AccessOperation.OFF]: 'deactivate',
+  [AccessOperation.CLEAR]: 'clear',
+}
+const OPERATIONS_WITH_KEEP_OFF: Readonly<Record<number, Operation>> = {
+  [AccessOperation.REPLACE]: 'fill',
+  [AccessOperation.ADD]: 'insert',
 }
 
 /** Returns the handlers. `editor` throws the client-facing error if the replica is not a member yet. */
-export function accessHandlers(editor: () => ClusterStateEditor): Partial<ServiceImpl<typeof Cluster>> {
+export function accessHandlers(
+  editor: () => ClusterStateEditor,
+  countSwarms: CountSwarms,
+): Partial<ServiceImpl<typeof Cluster>> {
   /** The parts of the unfinished upload. Each part changes its ID, so that none can be lost or repeated. */
   let upload = { id: 0, parts: [] as Uint8Array[] }
   return {
@@ -32,11 +44,16 @@ export function accessHandlers(editor: () => ClusterStateEditor): Partial<Servic
       const size = Math.min(pageSize || MAX_ACCESS_PAGE_SIZE, MAX_ACCESS_PAGE_SIZE)
       return { active, revision, totalCount, ...editor().readAccessList(number, pageToken, size, prefix) }
     },
-    async changeAccess({ list, operation, entries, expectedRevision, more, uploadId }) {
+    async changeAccess({ list, operation, entries, expectedRevision, more, uploadId, keepOff, dryRun }) {
       const number = accessListIdOf(list)
-      const named = ACCESS_OPERATION_BY_PROTO_ENUM[operation]
+      const named = (keepOff ? OPERATIONS_WITH_KEEP_OFF : ACCESS_OPERATION_BY_PROTO_ENUM)[operation]
       if (named === undefined)
-        throw new ConnectError('operation must be replace, add, remove or off', Code.InvalidArgument)
+        throw new ConnectError(
+          `operation must be ${keepOff ? 'replace or add with keep_off' : 'replace, add, remove, on, off or clear'}`,
+          Code.InvalidArgument,
+        )
+      if ((named === 'deactivate' || named === 'clear') && (entries.length > 0 || uploadId !== 0))
+        throw new ConnectError('the operations off and clear take no entries', Code.InvalidArgument)
       if (entries.some((hash) => hash.length !== INFO_HASH_BYTES))
         throw new ConnectError(`each info_hash must have ${INFO_HASH_BYTES} bytes`, Code.InvalidArgument)
       const leaderHint = more || uploadId !== 0 ? await editor().leaderHint() : ''
@@ -47,6 +64,16 @@ export function accessHandlers(editor: () => ClusterStateEditor): Partial<Servic
           Code.Aborted,
         )
       const parts = [...(uploadId === 0 ? [] : upload.parts), Buffer.concat(entries)]
+      if (dryRun) {
+        const preview = await previewListChange(
+          editor().store,
+          countSwarms,
+          number,
+          named,
+          Buffer.concat(parts),
+        )
+        return { ...editor().accessListSummary(number), preview }
+      }
       if (uploadId !== 0) upload = { id: 0, parts: [] }
       if (more) {
         const count = parts.reduce((sum, { length }) => sum + length / INFO_HASH_BYTES, 0)

@@ -74,7 +74,9 @@ export function createAuditInterceptor(audit: AuditSink): Interceptor {
     )
 }
 
-/** Runs a call, and records it if its method is audited. `message` is null for a stream. */
+/**
+ * Runs a call, and records it if its method is audited and it is no dry run. `message` is null for a stream.
+ */
 export async function runAudited<T>(
   audit: AuditSink,
   { caller, address }: CallerWithAddress,
@@ -82,7 +84,8 @@ export async function runAudited<T>(
   message: Message | null,
   run: () => Promise<T>,
 ): Promise<T> {
-  if (methodRuleOf(method)?.isAudited !== true) return await run()
+  if (methodRuleOf(method)?.isAudited !== true || (message as { dryRun?: boolean } | null)?.dryRun)
+    return await run()
   const fields = message === null ? '' : formatPopulatedFields(method.input, message)
   const summary = `${method.name}${fields}`.slice(0, MAX_REQUEST_SUMMARY_LENGTH)
   const record = (outcome: string): void =>

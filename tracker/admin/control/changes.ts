@@ -9,11 +9,13 @@ import { toBytes, toWords } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import * as access from '../../swarm/table/access.ts'
 import { MAX_DENIED_NETWORKS } from '../../swarm/table/layout.ts'
+import { type AccessOperation, EFFECT_ON_ENTRIES, isActiveAfter } from '../../swarm/table/list-operations.ts'
 import {
   type AccessOrNetworkList,
   DENIED_NETWORKS_LIST,
   deniedNetworks,
   deniedNetworksStatus,
+  networksAfter,
 } from '../../swarm/table/networks.ts'
 import { type Settings, validateSettings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -72,7 +74,8 @@ export function createClusterStateEditor(
     store,
     runExclusively,
     commitEntry,
-    changeSettings: (change: Partial<Settings>): Promise<AdminChangeResult> =>
+    /** With `isDryRun`, it only validates the change. */
+    changeSettings: (change: Partial<Settings>, isDryRun = false): Promise<AdminChangeResult> =>
       runExclusively(async () => {
         const problem = validateSettings({ ...store.settings, ...change })
         if (problem !== null) return { kind: 'invalid', reason: problem }
@@ -82,7 +85,7 @@ export function createClusterStateEditor(
             kind: 'invalid',
             reason: `${needsDetails} needs a cluster that was bootstrapped with --peer-details on`,
           }
-        if (Object.keys(change).length === 0) return { kind: 'done' }
+        if (isDryRun || Object.keys(change).length === 0) return { kind: 'done' }
         return await commitEntry(settingsEntry(change))
       }),
     accessListSummary: (list: AccessOrNetworkList) => accessListSummaryOf(store, list),
@@ -104,7 +107,7 @@ export function createClusterStateEditor(
      */
     changeAccessList: (
       list: AccessOrNetworkList,
-      operation: access.AccessOperation,
+      operation: AccessOperation,
       expectedRevision: number | null,
       hashes: Uint8Array,
     ): Promise<AdminChangeResult> =>
@@ -116,8 +119,7 @@ export function createClusterStateEditor(
             reason: `the list is at revision ${before.revision}, not the expected revision ${expectedRevision}`,
           }
         if (list === DENIED_NETWORKS_LIST) {
-          const existing = operation === 'replace' ? 0 : before.entries
-          if (existing + hashes.length / 20 > MAX_DENIED_NETWORKS && operation !== 'remove')
+          if (networksAfter(store, operation, hashes).length > MAX_DENIED_NETWORKS)
             return { kind: 'full', reason: `at most ${MAX_DENIED_NETWORKS} networks can be denied` }
           return await commitEntry(deniedNetworksChangeEntry(operation, before.revision + 1, hashes))
         }
@@ -153,29 +155,25 @@ function readAccessList(
 async function changeInfoHashList(
   { store, commitEntry }: Pick<TableEditor, 'store' | 'commitEntry'>,
   list: access.AccessList,
-  operation: access.AccessOperation,
+  operation: AccessOperation,
   hashes: Int32Array,
 ): Promise<AdminChangeResult> {
-  const { active, entries, revision } = access.accessListStatus(store, list)
-  // An inactive list has entries only after an interrupted change.
-  if (!active && entries > 0 && operation === 'remove') hashes = NO_HASHES
-  const replaces = operation === 'replace' || operation === 'off' || (!active && entries > 0)
-  const adds = operation === 'replace' || operation === 'add'
+  const before = access.accessListStatus(store, list)
+  const { entries, revision } = before
+  const replaces = EFFECT_ON_ENTRIES[operation] === 'replace'
+  const adds = EFFECT_ON_ENTRIES[operation] !== 'remove' && operation !== 'clear'
   const kept = access.accessEntryCount(store) - (replaces ? entries : 0)
   const capacity = checkAccessCapacity(store, adds ? kept + hashes.length / 5 : 0)
   if (capacity.kind !== 'done') return capacity
-  let steps: [access.AccessOperation, Int32Array][] = [[operation, hashes]]
-  if (
-    hashes.length > WORDS_PER_ENTRY ||
-    (replaces && (entries * 5 > WORDS_PER_ENTRY || (!active && entries > 0)))
-  ) {
+  let steps: [AccessOperation, Int32Array][] = [[operation, hashes]]
+  if (hashes.length > WORDS_PER_ENTRY || (replaces && entries * 5 > WORDS_PER_ENTRY)) {
     const { missing, extra } = await compareAccessList(store, list, adds ? hashes : NO_HASHES)
     steps = [
       ...inSteps('delete', replaces ? extra : adds ? NO_HASHES : hashes),
       ...inSteps('insert', missing),
-      [adds ? 'add' : operation, NO_HASHES],
+      [adds ? (isActiveAfter(operation, before) ? 'activate' : 'insert') : operation, NO_HASHES],
     ]
-    if (operation === 'off') steps.unshift(['deactivate', NO_HASHES])
+    if (operation === 'clear') steps.unshift(['deactivate', NO_HASHES])
   }
   for (const [i, [step, words]] of steps.entries()) {
     const result: AdminChangeResult =
@@ -183,17 +181,19 @@ async function changeInfoHashList(
         ? await commitEntry(accessListChangeEntry(list, step, revision + i + 1, toBytes(words)))
         : { kind: 'conflict', reason: 'the list was changed meanwhile' }
     if (result.kind === 'done') continue
+    // The list is no longer empty, so a repeated `add` leaves it off.
+    const advice = operation === 'add' && entries === 0 ? 'repeat it and turn the list on' : 'repeat it'
     return i === 0
       ? result
-      : { kind: 'unknown', reason: `only a part of the change was applied, so repeat it: ${result.reason}` }
+      : { kind: 'unknown', reason: `only a part of the change was applied, so ${advice}: ${result.reason}` }
   }
   return { kind: 'done' }
 }
 
-function inSteps(operation: access.AccessOperation, hashes: Int32Array) {
+function inSteps(operation: AccessOperation, hashes: Int32Array) {
   return Array.from(
     { length: Math.ceil(hashes.length / WORDS_PER_ENTRY) },
-    (_, i): [access.AccessOperation, Int32Array] => [
+    (_, i): [AccessOperation, Int32Array] => [
       operation,
       hashes.subarray(i * WORDS_PER_ENTRY, (i + 1) * WORDS_PER_ENTRY),
     ],

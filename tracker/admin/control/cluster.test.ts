@@ -291,7 +291,7 @@ test('ChangeSettings changes only the given fields and enforces their limits', a
   assert.equal((await ctl.getSettings({})).settings?.intervalSeconds, 900)
 })
 
-test('access lists support replace, add, remove and off, with revision and capacity checks', async (t) => {
+test('access lists support replace, add, remove, off, on and clear, with revision and capacity checks', async (t) => {
   const { url } = await startControlApi(t)
   const ctl = clientWithToken(url)
   const list = AccessList.DENY
@@ -328,7 +328,18 @@ test('access lists support replace, add, remove and off, with revision and capac
   await assert.rejects(short, failsWith(Code.InvalidArgument, /20 bytes/))
   await assert.rejects(ctl.getAccess({}), failsWith(Code.InvalidArgument, /allow, deny or networks/))
   const off = await ctl.changeAccess({ list, operation: AccessOperation.OFF })
-  assert.deepEqual([off.active, off.entries], [false, 0])
+  assert.deepEqual([off.active, off.entries], [false, 1])
+  const added = await ctl.changeAccess({ list, operation: AccessOperation.ADD, entries: [other] })
+  assert.deepEqual([added.active, added.entries], [false, 2])
+  assert.equal((await ctl.changeAccess({ list, operation: AccessOperation.ON })).active, true)
+  const cleared = await ctl.changeAccess({ list, operation: AccessOperation.CLEAR })
+  assert.deepEqual([cleared.active, cleared.entries], [false, 0])
+  const removed = await ctl.changeAccess({
+    list: AccessList.ALLOW,
+    operation: AccessOperation.REMOVE,
+    entries: [other],
+  })
+  assert.equal(removed.active, false, 'a removal never turns a list on')
 })
 
 test('administrative changes are refused before bootstrap', async () => {

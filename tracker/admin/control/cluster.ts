@@ -20,12 +20,15 @@ import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
+import type { CountSwarms } from '../../shard/api/affected-swarms.ts'
+import { mayRejectPeers } from '../../swarm/queries/affected-swarms.ts'
 import { type Caller, deniedMethodsOf } from '../auth/roles.ts'
 import { accessHandlers } from './access-handlers.ts'
 import { accountingHandlers } from './accounting.ts'
 import { CALLER_CONTEXT_KEY } from './audit.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { credentialHandlers } from './credential-handlers.ts'
+import { deleteSwarm } from './delete-swarm.ts'
 import { clusterUrlsOf } from './endpoints.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import { InjectedFaults } from './injected-faults.ts'
@@ -42,6 +45,7 @@ export type JoinedReplicaOperations = {
   readonly replica: MembershipOperations & Pick<ReplicaHandle, 'takeSnapshot' | 'startBackup'>
   readonly shardAdmin: ShardAdmin
   readonly shardAccounting: ShardAccounting
+  readonly countSwarms: CountSwarms
   /** Returns the client networks and torrents that currently have the most requests. */
   topTalkers(): TopTalkersReport
   history(period: HistoryPeriod): MessageInitShape<typeof HistoryResponseSchema>
@@ -124,11 +128,19 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
     },
     getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
     async changeSettings(request) {
-      const { stateEditor } = requireMember()
-      assertChangeSucceeded(await stateEditor.changeSettings(changedSettingsOf(request)))
-      return { settings: toSettingsMessage(stateEditor.store.settings) }
+      const { stateEditor, countSwarms } = requireMember()
+      const settings = changedSettingsOf(request)
+      assertChangeSucceeded(await stateEditor.changeSettings(settings, request.dryRun))
+      return {
+        settings: toSettingsMessage(stateEditor.store.settings),
+        ...(request.dryRun && { preview: mayRejectPeers(settings) ? await countSwarms({ settings }) : {} }),
+      }
     },
-    ...accessHandlers(() => requireMember().stateEditor),
+    ...accessHandlers(
+      () => requireMember().stateEditor,
+      (selection) => requireMember().countSwarms(selection),
+    ),
+    deleteSwarm: (request) => deleteSwarm(requireMember().stateEditor, request),
     top: () => toTopResponse(requireMember().topTalkers()),
     history: ({ day, live }) => requireMember().history(live ? 'live' : day ? 'day' : 'hour'),
     ...accountingHandlers(

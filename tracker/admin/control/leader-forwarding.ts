@@ -6,12 +6,14 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { create, type DescMethod, fromBinary, type Message, toBinary } from '@bufbuild/protobuf'
 import { Code, ConnectError, type Interceptor, type ServiceImpl } from '@connectrpc/connect'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { count, decodeJson, encodeJson, text } from '@skep/wire/json.ts'
-import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Cluster, type DeleteSwarmRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import * as v from 'valibot'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { Channel, ChannelTarget, ShardChannels } from '../../shard/transport/channels.ts'
 import { rpcErrorSchema } from '../../shard/transport/protobuf.ts'
+import { toWords } from '../../swarm/records/record.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -27,10 +29,11 @@ import {
 import { GRANTING_METHODS, RESTRICTING_METHODS } from './shards.ts'
 
 const SERVICE = 'control-call'
-/** The leader of shard 0 serves these methods, and the leader of the replica's own shard the others. */
+/** The leader of shard 0 serves these methods. */
 const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
 const FORWARDED_METHODS = [
   ...CONFIG_METHODS,
+  'deleteSwarm',
   'promoteMembers',
   'demoteMembers',
   'removeMember',
@@ -81,21 +84,28 @@ export class LeaderForwarder {
 
   /**
    * Resolves with the leader's response, or with null if this replica must handle the call itself. Like an
-   * announce, a call waits for an election. If that takes too long, the handler rejects the change.
+   * announce, a call waits for an election. If that takes too long, the handler rejects the change. `shard`
+   * is the shard whose leader serves the call.
    */
-  async forward(method: DescMethod, message: Message, from: CallerWithAddress): Promise<Message | null> {
+  async forward(
+    method: DescMethod,
+    message: Message,
+    from: CallerWithAddress,
+    shard?: number,
+  ): Promise<Message | null> {
     const { store, replica, requestTimeoutMs } = this.options
-    const isAmong = (names: readonly string[]): boolean => names.includes(method.localName)
-    if (!isAmong(FORWARDED_METHODS)) return null
-    const isForShard0 = isAmong(CONFIG_METHODS) && new ShardRoutes(store).localShard !== CONFIG_SHARD
+    if (!isAmong(FORWARDED_METHODS, method)) return null
+    const routes = new ShardRoutes(store)
+    shard ??= servingShardOf(routes, method, message)
+    const isForOtherShard = shard !== routes.localShard
     for (
       const endMs = monotonicMs() + requestTimeoutMs;
       monotonicMs() < endMs;
       await sleep(LEADER_POLL_INTERVAL_MS)
     ) {
       const { role, leaderId, members } = await replica.status()
-      if (role === 'leader' && !isForShard0) return null
-      const target = isForShard0 ? CONFIG_SHARD : members.find(({ id }) => id === leaderId)?.address
+      if (role === 'leader' && !isForOtherShard) return null
+      const target = isForOtherShard ? shard : members.find(({ id }) => id === leaderId)?.address
       if (target === undefined) continue
       const request = toBinary(method.input, message).toBase64()
       const bytes = await this.exchange(
@@ -106,8 +116,8 @@ export class LeaderForwarder {
       if (bytes === null) continue
       const result = decodeJson(resultSchema, bytes)
       if ('code' in result) throw new ConnectError(result.message, result.code)
-      // Shard 0 has already waited for the replicas of the other shards.
-      if (!isForShard0) await this.awaitApplied(result.appliedIndex)
+      // Shard 0 has already waited for the replicas of the other shards, and those do not store the swarm.
+      if (!isForOtherShard) await this.awaitApplied(result.appliedIndex)
       return fromBinary(method.output, Uint8Array.fromBase64(result.response))
     }
     return null
@@ -178,9 +188,22 @@ export class LeaderForwarder {
     const handle = handlers[name] as (request: Message) => Promise<Message>
     // A call from another shard arrives at any replica, so it may need a second hop.
     const response =
-      (target === CONFIG_SHARD ? await this.forward(method, message, from) : null) ??
+      (typeof target === 'number' ? await this.forward(method, message, from, target) : null) ??
       create(method.output, await runAudited(audit, from, method, message, () => handle(message)))
     const { appliedIndex } = await replica.status()
     return { response: toBinary(method.output, response).toBase64(), appliedIndex }
   }
+}
+
+function isAmong(names: readonly string[], method: DescMethod): boolean {
+  return names.includes(method.localName)
+}
+
+/** Returns the shard whose leader serves a call. */
+function servingShardOf(routes: ShardRoutes, method: DescMethod, message: Message): number {
+  if (isAmong(CONFIG_METHODS, method)) return CONFIG_SHARD
+  const { infoHash } = message as Partial<DeleteSwarmRequest>
+  return routes.isSharded && infoHash?.length === INFO_HASH_BYTES
+    ? routes.ownerOf(routes.slotOf(toWords(infoHash), 0))
+    : routes.localShard
 }

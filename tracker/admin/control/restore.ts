@@ -86,7 +86,9 @@ class RestoreOperation {
   }
 
   async run(requests: AsyncIterable<RestoreRequest>, host: RestoreHost): Promise<RestoreResult> {
-    const trial = new RestoreTrial(this.store)
+    const trials = [new RestoreTrial(this.store)]
+    // Hidden swarms are left out if they do not fit.
+    if (this.store.hasActiveAccessList) trials.push(new RestoreTrial(this.store, false))
     let first: RestoreRequest | undefined
     let number = 0
     let neededBytes = 0
@@ -98,7 +100,7 @@ class RestoreOperation {
         first = request
       }
       if (chunkCount !== undefined) {
-        if (chunkCount === number) return await this.finish(first, trial, number, host)
+        if (chunkCount === number) return await this.finish(first, trials, number, host)
         return {
           kind: 'invalid',
           reason: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
@@ -118,7 +120,7 @@ class RestoreOperation {
           reason: `the disk has ${formatSize(host.freeBytes)} free, but the restore temporarily needs ${FREE_DISK_TO_BACKUP_SIZE_RATIO} times the size of the backup; nothing was replaced`,
         }
       this.findForeignPasskeys(toWords(request.credentials ?? new Uint8Array()))
-      trial.addChunk(words)
+      for (const trial of trials) trial.addChunk(words)
       const outcome = first.dryRun
         ? ''
         : await this.proposeWithRetry(
@@ -180,7 +182,7 @@ class RestoreOperation {
   /** Checks the uploaded backup, activates it unless this is a dry run, and checks the result. */
   private async finish(
     request: RestoreRequest,
-    trial: RestoreTrial,
+    trials: readonly RestoreTrial[],
     chunkCount: number,
     host: RestoreHost,
   ): Promise<RestoreResult> {
@@ -194,6 +196,7 @@ class RestoreOperation {
         kind: 'refused',
         reason: 'slots are moving between shards; nothing was replaced, so try again afterwards',
       }
+    const trial = trials.find((each) => each.finish() === '') ?? trials.at(-1)!
     if (trial.hasOtherSlots && !request.ownSlotsOnly)
       return {
         kind: 'invalid',

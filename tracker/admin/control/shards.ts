@@ -4,6 +4,7 @@ import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { type ReadStatus, ShardAdmin } from '../../shard/api/admin.ts'
+import { serveAffectedSwarms } from '../../shard/api/affected-swarms.ts'
 import type { ShardChannels } from '../../shard/transport/channels.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { isRoleAtLeast, METHOD_ACCESS_RULES } from '../auth/roles.ts'
@@ -20,6 +21,7 @@ export function createShardOperations(store: Store, channels: ShardChannels, rea
   return {
     shardAdmin: new ShardAdmin(store, channels, readStatus),
     shardAccounting: new ShardAccounting(store, channels, FEED_READERS),
+    countSwarms: serveAffectedSwarms(store, channels),
   }
 }
 
@@ -63,11 +65,11 @@ export const RESTRICTING_METHODS = [
 export function awaitingAllShards(handlers: Handlers, admin: () => ShardAdmin): Handlers {
   const wrap = (mayFail: boolean) => (method: keyof Handlers) => [
     method,
-    async (request: { more?: boolean }, context: unknown) => {
+    async (request: { more?: boolean; dryRun?: boolean }, context: unknown) => {
       const handle = handlers[method] as (...call: unknown[]) => Promise<{ changedCount?: number }>
       const response = await handle(request, context)
       // A request that announces more parts changes nothing yet.
-      const behind = request.more ? [] : await admin().awaitConfig()
+      const behind = request.more || request.dryRun ? [] : await admin().awaitConfig()
       // An import that changes existing passkeys may restrict them.
       if (behind.length === 0 || !(mayFail || response.changedCount)) return response
       throw new ConnectError(

@@ -4,6 +4,7 @@
 // list; a watcher that falls further behind must start over.
 
 import { SwarmRowReader } from '../../swarm/queries/row.ts'
+import { CONTROL } from '../../swarm/records/control.ts'
 import { int32, words } from '../../swarm/records/fields.ts'
 import { areWordsEqual, copyRecord, defineRecord, isEqual } from '../../swarm/records/record.ts'
 import { INFO_HASH_WORDS, SWARM_COUNTS, TORRENT } from '../../swarm/records/torrent.ts'
@@ -32,6 +33,7 @@ export class SwarmChangeScanner {
   totalRemovedTorrents = 0
   private removals: RemovedTorrent[] = []
   private seqlockValuesBySlot = new Int32Array(0)
+  private accessListsVersion = ''
   private lastScannedTorrentData = new Int32Array(0)
   private readonly scanned = SCANNED_TORRENT.create()
   private readonly store: Store
@@ -47,7 +49,11 @@ export class SwarmChangeScanner {
 
   /** Scans the table and records the changes since the previous scan. */
   scan(): void {
-    const { torrentRecords, control } = this.store
+    const { torrentRecords, control, controlWords } = this.store
+    // The access lists hide a torrent without changing its sequence number.
+    const version = `${Atomics.load(controlWords, CONTROL.offsets.accessSeqlock)} ${control.activeAccessLists}`
+    if (version !== this.accessListsVersion) this.seqlockValuesBySlot.fill(-1)
+    this.accessListsVersion = version
     const top = control.torrentHighWater
     this.scanCount++
     if (top > this.seqlockValuesBySlot.length) this.growSlotArrays(top)

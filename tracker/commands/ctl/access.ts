@@ -21,6 +21,7 @@ import {
   packEntries,
   parseAccessList,
 } from '../../admin/access/info-hash-list.ts'
+import { YES_OPTION } from './confirmation.ts'
 import { protoJson } from './format.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -30,13 +31,28 @@ export const ACCESS_COMMANDS: readonly CtlSubcommand[] = [
     summary: 'Show or change the torrent allow list, torrent deny list or network deny list.',
     args: [
       ['<list>', 'allow, deny or networks'],
-      ['<action>', 'list, add, remove, replace or off'],
+      ['<action>', 'list, add, remove, replace, on, off (keep the entries) or clear (delete them)'],
       [
         '[info_hash...]',
         'info_hashes (hex, base32 or magnet links) or networks; for replace, a file or - for standard input',
       ],
     ],
-    options: [['--revision <number>', 'Apply the change only if the list is at this revision.']],
+    options: [
+      [
+        '--keep-off',
+        'For add and replace: do not turn the list on. Otherwise replace does, and so does the first entry.',
+      ],
+      ['--revision <number>', 'Apply the change only if the list is at this revision.'],
+      YES_OPTION,
+    ],
+    examples: [
+      [
+        'skep ctl access allow replace hashes.txt --keep-off',
+        'fill the allow list without rejecting anything',
+      ],
+      ['skep ctl access allow on', 'reject all other torrents, and hide their swarms'],
+      ['skep ctl access allow off', 'take that back'],
+    ],
     run: runAccessListCommand,
   },
 ]
@@ -53,11 +69,13 @@ const ACCESS_OPERATIONS_BY_NAME: Readonly<Record<string, AccessOperation>> = {
   add: AccessOperation.ADD,
   remove: AccessOperation.REMOVE,
   replace: AccessOperation.REPLACE,
+  on: AccessOperation.ON,
   off: AccessOperation.OFF,
+  clear: AccessOperation.CLEAR,
 }
 
 async function runAccessListCommand(
-  { client, options, printResult }: CtlContext,
+  { client, options, printResult, printToStderr }: CtlContext,
   listName: string,
   action: string,
   ...args: string[]
@@ -92,14 +110,19 @@ async function runAccessListCommand(
     )
   }
   const operation = ACCESS_OPERATIONS_BY_NAME[action]!
-  if (action === 'off' && args.length > 0) throw new UsageError('access ... off takes no further arguments')
+  const takesEntries = !['on', 'off', 'clear'].includes(action)
+  if (!takesEntries && args.length > 0)
+    throw new UsageError(`access ... ${action} takes no further arguments`)
+  const keepOff = options.keepOff === true
+  const isAddition = action === 'add' || action === 'replace'
+  if (keepOff && !isAddition) throw new UsageError('--keep-off applies only to add and replace')
   const entryType = list === AccessList.NETWORKS ? NETWORK_ENTRY_TYPE : INFO_HASH_ENTRY_TYPE
   const hashes =
     action === 'replace'
       ? await readEntriesFromFileArg(args, entryType)
-      : action === 'off'
-        ? new Uint8Array(0)
-        : parseEntryArgs(action, args, entryType)
+      : takesEntries
+        ? parseEntryArgs(action, args, entryType)
+        : new Uint8Array(0)
   const expectedRevision = parseArgument('--revision', options.revision, WHOLE_NUMBER)
   let response: ChangeAccessResponse | undefined
   for (
@@ -112,6 +135,7 @@ async function runAccessListCommand(
       operation,
       entries: splitInto20ByteEntries(hashes.subarray(end - ENTRIES_PER_CALL * 20, end)),
       expectedRevision,
+      keepOff,
       more: end < hashes.length,
       uploadId: response?.uploadId ?? 0,
     })
@@ -119,6 +143,12 @@ async function runAccessListCommand(
     protoJson(ChangeAccessResponseSchema, response),
     `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
   )
+  if (isAddition && !response.active)
+    printToStderr(`the list is off, so it rejects nothing; turn it on with skep ctl access ${listName} on`)
+  if (list === AccessList.ALLOW && response.active && response.entries === 0)
+    printToStderr(
+      'the list is on and empty, so it rejects every torrent; turn it off with skep ctl access allow off',
+    )
 }
 
 function parseEntryArgs(action: string, args: readonly string[], entryType: ListEntryType): Uint8Array {

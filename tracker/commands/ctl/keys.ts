@@ -6,6 +6,7 @@ import { parseChoice } from '@skep/runtime/options/arguments.ts'
 import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import type { Key } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { YES_OPTION } from './confirmation.ts'
 import {
   EXPIRES_OPTION,
   formatExpiry,
@@ -25,7 +26,7 @@ export const KEYS_COMMANDS: readonly CtlSubcommand[] = [
       ['[action]', 'list, add NAME or revoke NAME', 'list'],
       ['[name]', 'name of the agent, at most 32 bytes'],
     ],
-    options: [EXPIRES_OPTION],
+    options: [EXPIRES_OPTION, YES_OPTION],
     examples: [
       ['skep ctl keys add seedbox > seedbox.key', 'create a key for skep agent --client-key-file'],
       ['skep ctl keys revoke seedbox', 'reject the key from now on'],

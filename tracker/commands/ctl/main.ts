@@ -18,6 +18,7 @@ const SUBCOMMAND_LOADERS: readonly (() => Promise<readonly CtlSubcommand[]>)[] =
   async () => (await import('./top.ts')).TOP_COMMANDS,
   async () => (await import('./settings.ts')).SETTINGS_COMMANDS,
   async () => (await import('./access.ts')).ACCESS_COMMANDS,
+  async () => (await import('./swarms.ts')).SWARMS_COMMANDS,
   async () => (await import('./passkeys.ts')).PASSKEY_COMMANDS,
   async () => (await import('./hybrids.ts')).HYBRIDS_COMMANDS,
   async () => (await import('./keys.ts')).KEYS_COMMANDS,
@@ -49,6 +50,7 @@ export async function ctlShellCompletions(): Promise<string[]> {
     ...(await loadSubcommands()).map(({ name }) => name),
 
     '--json',
+    '--yes',
     '--token-file',
     '--ca',
     '--fallback',

@@ -13,6 +13,7 @@ import {
   RaftSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { networkKeyPath } from '../../admin/keys/network-key.ts'
+import { YES_OPTION } from './confirmation.ts'
 import { formatMembersTable, protoJson } from './format.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -44,6 +45,7 @@ export const MEMBERS_COMMANDS: readonly CtlSubcommand[] = [
     name: 'remove',
     summary: 'Permanently remove a member from the cluster.',
     args: [['<member>', 'name or ID']],
+    options: [YES_OPTION],
     run: (context, member) => printMessage(context, context.client.removeMember({ member })),
   },
   {

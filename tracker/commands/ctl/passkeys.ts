@@ -11,6 +11,7 @@ import { type Passkey, PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/
 import { PASSKEY_PLACEHOLDER } from '@skep/wire/tracker/public-urls.ts'
 import { readInfoHash } from '../../admin/access/info-hash-list.ts'
 import { announcePortsOf, clusterAnnounceTiers, clusterUrlsOf } from '../../admin/control/endpoints.ts'
+import { YES_OPTION } from './confirmation.ts'
 import { FEED_OPTIONS, printSessions, printTransferFeed } from './feed.ts'
 import {
   EXPIRES_OPTION,
@@ -59,6 +60,7 @@ export const PASSKEY_COMMANDS: readonly CtlSubcommand[] = [
       ['--replace', 'For import: let a row replace the passkey of its name, which keeps its totals.'],
       ['--sort <column>', `For list: sort by ${PASSKEY_SORT_KEYS.join(', ')}. Default: name.`],
       ...FEED_OPTIONS,
+      YES_OPTION,
     ],
     examples: [
       ['skep ctl passkeys add ada --expires 30d', 'print new announce URLs for ada'],

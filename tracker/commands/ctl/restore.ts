@@ -14,6 +14,7 @@ import {
   type RestoreSwarmsResponse,
   type StatusResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
 import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { openLog } from '../../replica/log/store.ts'
 import {
@@ -92,10 +93,12 @@ async function restoreIntoRunningCluster(
     printToStderr(CREDENTIALS_NOT_RESTORED_WARNING)
   const before = await sendToEachShard(targets, file, clusterId, true)
   const difference = combinePreviews(before.map(({ preview }) => preview!))
-  const dry = options.dryRun === true || (id === undefined && before.some(({ torrents }) => torrents > 0))
+  const hasTorrents = before.some(({ torrents }) => torrents > 0)
+  const dry = options.dryRun === true || (id === undefined && hasTorrents)
   if (dry && json) printResult({ file, clusterId, replaced: false, ...difference })
   else if (!json) print(describeDifference(difference))
   if (options.dryRun === true) return
+  if (hasTorrents) printToStderr(describeConsequences('RestoreSwarms', {}).join(' '))
   if (dry)
     throw new ExitError(
       'nothing was changed: to replace the existing swarms, add --yes-replace ID with the cluster ID from skep ctl status',

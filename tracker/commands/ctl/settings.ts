@@ -17,6 +17,7 @@ import { settingToProtoValue } from '../../admin/control/settings.ts'
 import { OPTIONS } from '../../config/options.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { SETTING_LIMITS } from '../../swarm/table/settings.ts'
+import { YES_OPTION } from './confirmation.ts'
 import { formatSettingsTable, protoJson } from './format.ts'
 import { fetchAllClientKeys } from './pagination.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
@@ -32,6 +33,7 @@ export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
         "such as interval=20m, passkeys=required or allow-origins=https://example.org, which stops other sites' pages but not programs",
       ],
     ],
+    options: [YES_OPTION],
     run: runSettings,
   },
 ]

@@ -8,6 +8,7 @@ import { readInfoHash } from '@skep/wire/bittorrent/info-hash.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { MAX_SHARDS } from '../../swarm/slots/ring/ring.ts'
+import { YES_OPTION } from './confirmation.ts'
 import { protoJson } from './format.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -40,6 +41,7 @@ export const SHARDS_COMMANDS: readonly CtlSubcommand[] = [
       ['--wait', 'For add, remove and rebalance: wait until all slots have moved.'],
       ['--dry-run', 'For rebalance: only show which slots would move.'],
       ['--force', 'For remove: give up the peers and accounting of a shard whose data is lost.'],
+      YES_OPTION,
     ],
     examples: [
       ['skep ctl shards add 1 2 --wait', 'give the running shards 1 and 2 their share of the torrents'],

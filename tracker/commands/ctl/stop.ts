@@ -5,6 +5,7 @@ import { UsageError } from '@skep/runtime/command.ts'
 import { FAILURE, TEMPORARY } from '@skep/runtime/exit-codes.ts'
 import { durationBetween, parseArgument } from '@skep/runtime/options/arguments.ts'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { YES_OPTION } from './confirmation.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
 export const STOP_COMMANDS: readonly CtlSubcommand[] = [
@@ -30,6 +31,7 @@ export const STOP_COMMANDS: readonly CtlSubcommand[] = [
         '--standby',
         'Keep the control API, probes and web UI running, so that skep ctl start can restart the replica.',
       ],
+      YES_OPTION,
     ],
     run: stopReplica,
   },

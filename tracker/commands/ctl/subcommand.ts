@@ -13,6 +13,7 @@ import { httpsOptionsForCa } from '../../admin/client/tls-options.ts'
 import { otherReplicaUrls } from '../../config/known-replicas.ts'
 import type { ConfigKey, TrackerConfig } from '../../config/options.ts'
 import { resolveTrackerConfig } from '../../config/table.ts'
+import { askToContinue, confirmingClient } from './confirmation.ts'
 import { connectionFailure, credentialsOf, locateTracker } from './connection.ts'
 
 /** The configuration keys that every subcommand needs to contact a running replica. */
@@ -65,15 +66,22 @@ export async function runSubcommand(
         return []
       throw error
     })
-    const client = clusterClient(url, tokens, secure, {
+    const hasTerminal = io === PROCESS_IO && process.stdin.isTTY && process.stderr.isTTY
+    const confirmation = {
+      isConfirmed: options.yes === true,
+      warn: invocation.printToStderr,
+      ask: hasTerminal ? askToContinue : null,
+    }
+    const selected = clusterClient(url, tokens, secure, {
       otherUrls: subcommand.targetsOneReplica?.(args) ? [] : otherUrls,
       onFailover: (other) => {
         invocation.printToStderr(`${url} does not respond; using the replica at ${other}`)
         url = other
       },
     })
+    const client = confirmingClient(selected, confirmation)
     const clientAt = (address: string) =>
-      clusterClient(`${new URL(url).protocol}//${address}`, tokens, secure)
+      confirmingClient(clusterClient(`${new URL(url).protocol}//${address}`, tokens, secure), confirmation)
     return await subcommand.run({ ...invocation, client, clientAt, config }, ...args)
   } catch (error) {
     const failure =

@@ -10,6 +10,7 @@ import type { Token, TokenRole } from '@skep/wire/proto/gen/skep/cluster/v1/clus
 import { ROLES_ASCENDING, type Role } from '../../admin/auth/roles.ts'
 import { PROTO_ROLE_BY_NAME, roleOfProto } from '../../admin/control/credential-handlers.ts'
 import { deriveControlApiToken, deriveListingToken } from '../../admin/keys/network-key.ts'
+import { YES_OPTION } from './confirmation.ts'
 import { credentialsOf } from './connection.ts'
 import { EXPIRES_OPTION, formatExpiry, parseLifetimeSeconds, unixSecondsToIsoTime } from './lifetime.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
@@ -37,6 +38,7 @@ export const TOKEN_COMMANDS: readonly CtlSubcommand[] = [
     options: [
       ['--role <reader|operator|admin>', 'For add: the role of the token. Default: reader.'],
       EXPIRES_OPTION,
+      YES_OPTION,
     ],
     examples: [
       ['skep ctl token add grafana > grafana.token', 'create a read-only token'],

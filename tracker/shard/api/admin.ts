@@ -8,7 +8,8 @@ import { shareNextCall } from '@skep/runtime/concurrency.ts'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type Health, healthOf } from '@skep/wire/tracker/health.ts'
-import { toWords } from '../../swarm/records/record.ts'
+import { v1InfoHashOf } from '../../swarm/accounting/hybrid-pairs.ts'
+import { toBytes, toWords } from '../../swarm/records/record.ts'
 import { ALL_SLOTS, CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard, type ShardInfo, type SlotMove } from '../../swarm/slots/ring/topology.ts'
@@ -163,13 +164,15 @@ export class ShardAdmin {
         `info_hash must have ${INFO_HASH_BYTES} bytes, not ${infoHash.length}`,
         Code.InvalidArgument,
       )
-    if (!routes.isSharded) return { shard: CONFIG_SHARD }
+    const v1Hash = v1InfoHashOf(this.store, toWords(infoHash), 0)
+    const hybrid = v1Hash && { hybridInfoHashV1: toBytes(v1Hash) }
+    if (!routes.isSharded) return { shard: CONFIG_SHARD, ...hybrid }
     const topology = this.requireTopology()
     const slot = routes.slotOf(toWords(infoHash), 0)
     const shard = routes.ownerOf(slot)
     const move = topology.plan.find(({ to, slots }) => to !== shard && slots.includes(slot))
     const addresses = [...(findShard(topology, shard)?.addresses ?? [])]
-    return { slot, shard, addresses, ...(move === undefined ? {} : { movingTo: move.to }) }
+    return { slot, shard, addresses, ...hybrid, ...(move === undefined ? {} : { movingTo: move.to }) }
   }
 
   /** Returns a message that says where to change the configuration, or '' if this replica is in shard 0. */

@@ -7,6 +7,7 @@
 import {
   BATCH_ENTRY,
   BATCH_PART,
+  DELETE_SWARM_ENTRY,
   ENTRY,
   HYBRID_PAIRS_ENTRY,
   JSON_ENTRY,
@@ -23,9 +24,10 @@ import {
   type Values,
   wordsAfter,
 } from '../records/record.ts'
-import type { AccessList, AccessOperation } from '../table/access.ts'
+import type { AccessList } from '../table/access.ts'
 import type { BootstrapRecord } from '../table/bootstrap-record.ts'
 import { copyRecordToLogFormat, loggedRecordWordCount } from '../table/change.ts'
+import type { AccessOperation } from '../table/list-operations.ts'
 import type { Settings } from '../table/settings.ts'
 import { MAX_BYTES_PER_PACKED_REFRESH, PADDING_BYTE, packRefreshes } from './refreshes.ts'
 
@@ -43,6 +45,7 @@ export const AUDIT_EVENT_ENTRY_KIND = 11
 export const HYBRID_PAIRS_ENTRY_KIND = 14
 export const SHARD_ENTRY_KIND = 15
 export const GROWTH_ENTRY_KIND = 16
+export const DELETE_SWARM_ENTRY_KIND = 17
 const ENTRY_FORMAT_VERSION = 1
 
 /** A part of a batch has change records (table/change.ts), packed refreshes or publication records. */
@@ -262,6 +265,11 @@ export function deniedNetworksChangeEntry(
   if (networks.length % 20 !== 0)
     throw new RangeError(`the network list has ${networks.length} bytes, which is not a multiple of 20`)
   return encodeEntry(DENIED_NETWORKS_ENTRY_KIND, LIST_ENTRY, { operation, revision }, networks)
+}
+
+/** Returns the entry that deletes the swarm of an info_hash, if this shard serves it. */
+export function deleteSwarmEntry(infoHash: Int32Array): Uint8Array {
+  return encodeEntry(DELETE_SWARM_ENTRY_KIND, DELETE_SWARM_ENTRY, { infoHash })
 }
 
 /**

@@ -18,6 +18,7 @@ import {
   CLUSTER_VERSION_ENTRY_KIND,
   CONNECTION_ID_KEY_ENTRY_KIND,
   CREDENTIAL_ENTRY_KIND,
+  DELETE_SWARM_ENTRY_KIND,
   DENIED_NETWORKS_ENTRY_KIND,
   decodeJsonEntry,
   GROWTH_ENTRY_KIND,
@@ -32,7 +33,8 @@ import {
   SHARD_ENTRY_KIND,
 } from '../entries/entry.ts'
 import { unpackRefreshes } from '../entries/refreshes.ts'
-import { sweepExpiredPeers } from '../peers/expiry.ts'
+import { keepLifetimeOfStoredPeers, sweepExpiredPeers } from '../peers/expiry.ts'
+import { restartEvictions } from '../peers/hidden-swarms.ts'
 import {
   endOwnershipOfRemovedMember,
   endWebPeerOwnership,
@@ -44,6 +46,7 @@ import { CONTROL, type Control } from '../records/control.ts'
 import {
   BATCH_ENTRY,
   BATCH_PART,
+  DELETE_SWARM_ENTRY,
   ENTRY,
   HYBRID_PAIRS_ENTRY,
   JSON_ENTRY,
@@ -159,10 +162,20 @@ export class EntryApplier {
     this.advanceClusterTime(timeMs)
     if (kind !== BATCH_ENTRY_KIND) this.store.control.adminEntryCount++
     if (isConfigEntry(data)) this.store.countConfigChange()
+    if (kind === BATCH_ENTRY_KIND) return void this.applyBatches(w)
+    // The settings and the lists also arrive in the entries of shards, and a restore brings hidden swarms.
+    const { store } = this
+    const { intervalMaxSeconds } = store.control
+    this.applyCommand(kind, w, index)
+    if (store.control.intervalMaxSeconds < intervalMaxSeconds)
+      keepLifetimeOfStoredPeers(store, intervalMaxSeconds)
+    if (kind === ACCESS_LIST_ENTRY_KIND || kind === SHARD_ENTRY_KIND || kind === REPLACE_SWARMS_ENTRY_KIND)
+      restartEvictions(store)
+  }
+
+  /** Applies an entry that is not a batch. */
+  private applyCommand(kind: number, w: Int32Array, index: number): void {
     switch (kind) {
-      case BATCH_ENTRY_KIND:
-        this.applyBatches(w)
-        break
       case SETTINGS_ENTRY_KIND:
         this.applySettings(decodeJsonEntry(w) as Partial<Settings>)
         break
@@ -182,6 +195,9 @@ export class EntryApplier {
         changeDeniedNetworks(this.store, entry.operation, entry.revision, toBytes(wordsAfter(entry)))
         break
       }
+      case DELETE_SWARM_ENTRY_KIND:
+        this.deleteSwarm(DELETE_SWARM_ENTRY.over(w).infoHash)
+        break
       case BOOTSTRAP_ENTRY_KIND:
         this.applyBootstrap(decodeJsonEntry(w) as BootstrapRecord)
         break
@@ -385,6 +401,11 @@ export class EntryApplier {
   private applySettings(change: Partial<Settings>): void {
     const next = { ...readSettings(this.store.control), ...change }
     if (validateSettings(next) === null) writeSettings(this.store.control, next)
+  }
+
+  private deleteSwarm(infoHash: Int32Array): void {
+    const k = this.store.findTorrentOffset(infoHash, 0)
+    if (k >= 0 && this.routes.servesInfoHash(infoHash, 0)) this.tableWriter.dropTorrent(k)
   }
 
   private applyBootstrap(bootstrap: BootstrapRecord): void {

@@ -1,5 +1,6 @@
 // The per-address peer limit. There is none until the table is nearly full, and then it keeps one address
-// from filling the rest. It is approximate, because each front end counts addresses on its own.
+// from filling the rest. It is approximate, because each front end counts addresses on its own. Hidden
+// swarms do not count, because they give up their room (hidden-swarms.ts).
 
 import { UNITS_PER_PAGE } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
@@ -13,11 +14,13 @@ const MIN_PEERS_PER_ADDRESS = 1000
 
 /** Returns the maximum number of peers per address, or Infinity while the table has enough space. */
 export function maxPeersPerAddress(store: Store): number {
-  const { limits } = store
+  const { limits, control } = store
   const peers = (limits.pages4 + limits.pages6) * UNITS_PER_PAGE
   const full =
-    store.peers4.storedPeerOrTagCount > limits.pages4 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
-    store.peers6.storedPeerOrTagCount > limits.pages6 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
-    store.torrentCount > limits.torrents * NEARLY_FULL_FRACTION
+    store.peers4.storedPeerOrTagCount - control.hiddenIpv4Peers >
+      limits.pages4 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
+    store.peers6.storedPeerOrTagCount - control.hiddenIpv6Peers >
+      limits.pages6 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
+    store.torrentCount - control.hiddenTorrents > limits.torrents * NEARLY_FULL_FRACTION
   return full ? Math.max(MIN_PEERS_PER_ADDRESS, peers * MAX_SHARE_PER_ADDRESS) : Number.POSITIVE_INFINITY
 }

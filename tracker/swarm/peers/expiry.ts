@@ -2,11 +2,11 @@
 // torrents, so every member removes the same peers at the same log entry.
 
 import { TORRENT } from '../records/torrent.ts'
-import { isTorrentAllowed } from '../table/access.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import { depthOfSet, rootOfSet, setOf, sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
+import { countIfHidden, finishCountingHidden } from './hidden-swarms.ts'
 import { expireOwnerships, reclaimEndedOwnerSlots } from './socket-owners.ts'
 import type { TableWriter } from './table.ts'
 import { hasNoLiveOwnerReplica, hasWebPeers, removeStoredWebPeer, webPeerSetOffset } from './web-peers.ts'
@@ -32,27 +32,65 @@ export function sweepExpiredPeers(table: TableWriter, stepMs: number): void {
   const top = control.torrentHighWater
   expireOwnerships(store)
   table.accounting.sweep(stepMs)
+  if (store.bucketsSince(control.intervalLoweredBucket) > lifetimeBucketsOf(control.formerIntervalMaxSeconds))
+    control.formerIntervalMaxSeconds = 0
   if (top === 0) return
   const share = Math.ceil((top * stepMs) / FULL_SWEEP_DURATION_MS)
-  const life = lifetimeBuckets(store)
-  const soleLifetime = store.isNearlyFull ? Math.ceil(life * SOLE_PEER_TTL_FRACTION_WHEN_FULL) : life
+  const lifetime = new PeerLifetime(store)
+  const soleLifetime = store.isNearlyFull
+    ? new PeerLifetime(store, SOLE_PEER_TTL_FRACTION_WHEN_FULL)
+    : lifetime
   let remaining = Math.min(top, Math.max(MIN_TORRENTS_CHECKED_PER_SWEEP, share))
   let removalsLeft = MAX_PEERS_REMOVED_PER_SWEEP
   let at = control.expiryCursor % top
   for (; remaining > 0 && removalsLeft > 0; remaining--) {
     const k = at * TORRENT.wordCount
-    if (store.torrentAt(k).isInUse) removalsLeft -= expirePeersOfTorrent(table, k, life, soleLifetime)
+    if (store.torrentAt(k).isInUse) {
+      countIfHidden(store, k)
+      removalsLeft -= expirePeersOfTorrent(table, k, lifetime, soleLifetime)
+    }
     at++
     if (at < top) continue
     at = 0
     reclaimEndedOwnerSlots(store)
+    finishCountingHidden(store)
   }
   control.expiryCursor = at
 }
 
-/** Returns how long a peer stays without announcing, in 16-second time buckets. */
-export function lifetimeBuckets({ control }: Store): number {
-  return Math.ceil((2 * control.intervalMaxSeconds * 1000) / TIME_BUCKET_MS)
+/**
+ * Call after an entry has lowered the maximum interval from `formerSeconds`. The stored peers keep their
+ * lifetime, because their clients wait for the interval that they last got.
+ */
+export function keepLifetimeOfStoredPeers(store: Store, formerSeconds: number): void {
+  const { control } = store
+  if (store.peerCount === 0) return
+  control.intervalLoweredBucket = store.currentTimeBucket
+  control.formerIntervalMaxSeconds = Math.max(control.formerIntervalMaxSeconds, formerSeconds)
+}
+
+/** How long peers stay without announcing, at the current cluster time. Ages are in time buckets. */
+export class PeerLifetime {
+  /** The lifetime under the current settings. No younger peer has expired. */
+  readonly buckets: number
+  private readonly formerBuckets: number
+  private readonly bucketsSinceLowering: number
+
+  /** `fraction` shortens the lifetime. */
+  constructor(store: Store, fraction = 1) {
+    const { intervalMaxSeconds, formerIntervalMaxSeconds, intervalLoweredBucket } = store.control
+    this.buckets = Math.ceil(lifetimeBucketsOf(intervalMaxSeconds) * fraction)
+    this.formerBuckets = Math.ceil(lifetimeBucketsOf(formerIntervalMaxSeconds) * fraction)
+    this.bucketsSinceLowering = store.bucketsSince(intervalLoweredBucket)
+  }
+
+  isOver(age: number): boolean {
+    return age > this.buckets && (age < this.bucketsSinceLowering || age > this.formerBuckets)
+  }
+}
+
+function lifetimeBucketsOf(intervalMaxSeconds: number): number {
+  return Math.ceil((2 * intervalMaxSeconds * 1000) / TIME_BUCKET_MS)
 }
 
 /**
@@ -62,17 +100,16 @@ export function lifetimeBuckets({ control }: Store): number {
 function expirePeersOfTorrent(
   table: TableWriter,
   k: number,
-  normalLifetime: number,
-  soleLifetime: number,
+  normalLifetime: PeerLifetime,
+  soleLifetime: PeerLifetime,
 ): number {
   const s = table.store
-  const life =
-    soleLifetime < normalLifetime && s.seederCountOf(k) + s.leecherCountOf(k) === 1
+  const lifetime =
+    soleLifetime !== normalLifetime && s.seederCountOf(k) + s.leecherCountOf(k) === 1
       ? soleLifetime
       : normalLifetime
-  const denied = s.hasActiveAccessList && !isTorrentAllowed(s, s.torrentRecords, k)
   const isExpired = (family: PeerSetPool, unit: number): boolean =>
-    denied || s.bucketsSince(family.timeBucketOf(unit)) > life
+    lifetime.isOver(s.bucketsSince(family.timeBucketOf(unit)))
   let gone = 0
   const e = s.extensionOffsetOf(k)
   for (let i = 0; i < 4; i++) {
@@ -82,7 +119,7 @@ function expirePeersOfTorrent(
     const set = s.setsOf(v6)
     const seeder = (i & 1) === 1
     const at = setOf(s.pairOffsetOf(k, v6), seeder)
-    if (!denied && maxPeerAgeInSet(family, set, at, s.currentTimeBucket) <= life) continue
+    if (maxPeerAgeInSet(family, set, at, s.currentTimeBucket) <= lifetime.buckets) continue
     gone += removeMatchingPeers(table, k, family, set, at, isExpired, (unit) =>
       table.removePeer(k, v6, seeder, unit),
     )

@@ -32,6 +32,7 @@ import {
   registerIdentityTag,
   unregisterIdentityTag,
 } from './dual-stack.ts'
+import { makeRoom, TABLE_PARTS } from './hidden-swarms.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
 import { accountPeersOf } from './passkey-peers.ts'
@@ -93,6 +94,7 @@ export class TableWriter {
   /** Stores the peer of a change record, unless the table is full. */
   private storePeer(words: Int32Array, at: number, body: number, guess: number): void {
     let k = this.store.findTorrentOffset(words, body, guess)
+    if (this.store.hasActiveAccessList) this.makeRoomForPeer(k, hasIpv6(words[at]!))
     if (k < 0) k = this.createTorrent(words, body)
     if (k < 0) {
       this.store.incrementCounter('torrents_refused_full')
@@ -107,6 +109,14 @@ export class TableWriter {
     this.dropTorrentIfUnused(k)
   }
 
+  /** Evicts hidden swarms if they fill what a peer of the torrent `k` needs. `k` is -1 for a new torrent. */
+  private makeRoomForPeer(k: number, v6: boolean): void {
+    const s = this.store
+    if (k < 0) makeRoom(s, this, TABLE_PARTS.torrents)
+    if (v6 && (k < 0 || s.extensionOffsetOf(k) < 0)) makeRoom(s, this, TABLE_PARTS.extensions)
+    makeRoom(s, this, v6 ? TABLE_PARTS.ipv6Peers : TABLE_PARTS.ipv4Peers)
+  }
+
   /** Stores a publication. An existing one is replaced only by a token holder. */
   applyPublication(record: ViewOf<typeof PUBLICATION_RECORD>): void {
     const s = this.store
@@ -119,6 +129,10 @@ export class TableWriter {
     if (k >= 0 && s.torrentAt(k).publicationLink !== 0 && !hadWriteToken) {
       s.incrementCounter('duplicate_publications')
       return
+    }
+    if (s.hasActiveAccessList) {
+      if (k < 0) makeRoom(s, this, TABLE_PARTS.torrents)
+      makeRoom(s, this, TABLE_PARTS.publications)
     }
     if (k < 0) k = this.createTorrent(infoHash, 0)
     if (k < 0) {
@@ -445,7 +459,7 @@ export class TableWriter {
     const torrent = s.torrentAt(k)
     const isKept = torrent.downloadCount > 0 || torrent.publicationLink !== 0
     const emptyMs = s.bucketsSince(torrent.emptySince) * TIME_BUCKET_MS
-    if (isKept && emptyMs < EMPTY_TORRENT_TTL_MS && isTorrentAllowed(s, s.torrentRecords, k)) return
+    if (isKept && emptyMs < EMPTY_TORRENT_TTL_MS) return
     this.dropTorrent(k)
   }
 
@@ -456,20 +470,34 @@ export class TableWriter {
     invariant(s.torrentAt(k).isInUse, 'a torrent is dropped once', k)
     this.beginSwarmWrite(k)
     removeTorrentFromIndex(s, link)
-    s.peers4.clearPair(s.torrentRecords, s.pairOffsetOf(k, false))
-    const e = s.extensionOffsetOf(k)
-    if (e >= 0) {
-      s.peers6.clearPair(s.extensionRecords, s.pairOffsetOf(k, true))
-      clearWebPeers(s, e)
-      dropTagIndex(s, k)
-      s.extensions.free(s.editExtension(e))
-    }
+    this.freePeerSets(k)
     freePublication(s, k)
     s.torrentRecords.fill(0, k, k + SEQLOCK).fill(0, k + SEQLOCK + 1, k + TORRENT.wordCount)
     s.editTorrent(k).nextFree = s.control.firstFreeTorrent
     s.control.firstFreeTorrent = link
     s.control.torrentCount--
     this.endSwarmWrite(k)
+  }
+
+  /** Removes all peers of a torrent at once. It keeps its publication and completions like any empty one. */
+  dropPeers(k: number): void {
+    this.beginSwarmWrite(k)
+    this.freePeerSets(k)
+    if (!this.store.isMarkedEmpty(k)) this.noteIfEmpty(k)
+    this.endSwarmWrite(k)
+    this.dropTorrentIfUnused(k)
+  }
+
+  private freePeerSets(k: number): void {
+    const s = this.store
+    s.peers4.clearPair(s.torrentRecords, s.pairOffsetOf(k, false))
+    const e = s.extensionOffsetOf(k)
+    if (e < 0) return
+    s.peers6.clearPair(s.extensionRecords, s.pairOffsetOf(k, true))
+    clearWebPeers(s, e)
+    dropTagIndex(s, k)
+    s.extensions.free(s.editExtension(e))
+    s.editTorrent(k).extensionLink = 0
   }
 
   /** Flags a swarm that has a non-public address, so that responses to public clients filter its peers. */

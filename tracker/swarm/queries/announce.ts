@@ -220,11 +220,12 @@ export class Announcer {
   }
 
   /**
-   * Reads the counts of the info_hash at words[at] (BEP 48), which are zero if it is unknown. If the writer
-   * is modifying the swarm, returns the counts from before that write instead of waiting.
+   * Reads the counts of the info_hash at words[at] (BEP 48), which are zero if it is unknown or hidden. If
+   * the writer is modifying the swarm, returns the counts from before that write instead of waiting.
    */
   scrape(words: Int32Array, at: number): void {
     const s = this.store
+    if (s.hasActiveAccessList && !isTorrentAllowed(s, words, at)) return void this.clearResult()
     for (let attempts = 0; attempts < MAX_SCRAPE_READ_ATTEMPTS; attempts++) {
       const before = s.indexSeqlockValue
       const k = s.findTorrentOffset(words, at)

@@ -1,6 +1,7 @@
 // Reads a torrent's counts and publication for listings, concurrently with the writer. A read is either
 // consistent or fails, and allocates nothing inside the seqlock.
 
+import { isSwarmHidden } from '../peers/hidden-swarms.ts'
 import { copyWords } from '../records/record.ts'
 import { INFO_HASH_WORDS, TORRENT } from '../records/torrent.ts'
 import { PublicationCopy } from '../table/publications.ts'
@@ -43,7 +44,9 @@ export class SwarmRowReader {
     }
   }
 
-  /** Reads the torrent at word offset `k`. Returns false if there is none or it kept changing. */
+  /**
+   * Reads the torrent at word offset `k`. Returns false if there is none, it is hidden or it kept changing.
+   */
   tryReadTorrent(k: number): boolean {
     const { torrentRecords, buffers } = this.store
     this.lastReadHitConcurrentWrite = false
@@ -67,7 +70,7 @@ export class SwarmRowReader {
 
   protected copyTorrentFields(k: number): boolean {
     const { store, infoHash } = this
-    if (!store.torrentAt(k).isInUse) return false
+    if (!store.torrentAt(k).isInUse || isSwarmHidden(store, k)) return false
     copyWords(store.torrentRecords, k, infoHash, 0, INFO_HASH_WORDS)
     this.seeders = store.seederCountOf(k)
     this.leechers = store.leecherCountOf(k)

@@ -2,15 +2,19 @@
 
 import { bits, flag, int32, oneOf, uint32, uint53, words } from './fields.ts'
 import { defineRecord } from './record.ts'
+import { INFO_HASH_WORDS } from './torrent.ts'
 
+/** table/list-operations.ts explains them. */
 export const ACCESS_OPERATIONS = [
   'replace',
   'add',
   'remove',
-  'off',
+  'clear',
   'insert',
   'delete',
   'deactivate',
+  'activate',
+  'fill',
 ] as const
 
 /** The start of every entry. */
@@ -46,6 +50,9 @@ export const BATCH_PART = defineRecord({
 
 /** JSON follows. The rare kinds of entry have this form, because it is easy to extend. */
 export const JSON_ENTRY = defineRecord({ ...ENTRY.fields, jsonBytes: uint32 })
+
+/** It has no payload. */
+export const DELETE_SWARM_ENTRY = defineRecord({ ...ENTRY.fields, infoHash: words(INFO_HASH_WORDS) })
 
 /** The info_hashes or networks follow. */
 export const LIST_ENTRY = defineRecord({

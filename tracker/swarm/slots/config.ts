@@ -140,8 +140,8 @@ export function applyConfigCommand(store: Store, command: ConfigCommand, payload
   else if (command.action === 'hybrids') replaceHybridPage(store, command.page, payload)
   else if (command.action === 'access') access.copyAccessRecords(store, payload)
   else if (command.action === 'networks') {
-    const operation = command.active ? 'replace' : 'off'
-    networks.changeDeniedNetworks(store, operation, 0, toBytes(payload))
+    if (!command.active) networks.changeDeniedNetworks(store, 'deactivate', 0, new Uint8Array())
+    networks.changeDeniedNetworks(store, command.active ? 'replace' : 'fill', 0, toBytes(payload))
     control.networksRevision = command.revision
   } else
     changeCredentials(store, () => {

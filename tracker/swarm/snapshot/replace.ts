@@ -1,12 +1,12 @@
 // Replaces a table's swarms with those in restore chunks (restore-chunks.ts), in one log entry and
 // identically on every member. Readers keep running: each swarm is built beside the old one and swapped in
 // under its seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers
-// that have expired under its settings and torrents that its access lists deny are skipped. Restored peers
-// get their accounts and live sessions back. No other state is changed.
+// that have expired under its settings are skipped, and so are all hidden swarms if they do not fit. Restored
+// peers get their accounts and live sessions back. No other state is changed.
 
 import { startRevocationSweep } from '../credentials/record-writer.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
-import { lifetimeBuckets } from '../peers/expiry.ts'
+import { PeerLifetime } from '../peers/expiry.ts'
 import { isAddressShared } from '../peers/shared-address.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
@@ -34,11 +34,12 @@ const MAX_FILL_FOR_ONE_PASS_RESTORE = 0.7
  * fit.
  */
 export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): number {
-  let shortfall = buildSwarms(table, chunks)
-  if (shortfall > 0) {
+  let shortfall = buildSwarms(table, chunks, true)
+  for (const withHidden of table.store.hasActiveAccessList ? [true, false] : [true]) {
+    if (shortfall === 0) break
     // The old swarms were in the way. Without them, the table has as much room as in the trial (trial.ts).
-    buildSwarms(table, () => [])
-    shortfall = buildSwarms(table, chunks)
+    buildSwarms(table, () => [], withHidden)
+    shortfall = buildSwarms(table, chunks, withHidden)
   }
   table.accounting.accounts.rebuildLastLines()
   // The backup may have peers of passkeys that were revoked after it was taken.
@@ -47,9 +48,9 @@ export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Ar
   return shortfall
 }
 
-function buildSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>): number {
+function buildSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>, withHidden: boolean): number {
   const refusalsBefore = refusalCountOf(table.store)
-  const plan = new RestorePlan(table)
+  const plan = new RestorePlan(table, withHidden)
   for (const chunk of chunks()) {
     for (const record of swarmRecordsOf(chunk)) plan.countPeersOfBackupRecord(record)
     const accounts = isAccountsChunk(chunk) ? EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)) : []
@@ -88,16 +89,19 @@ class RestorePlan {
   private ipv6PeerCount = 0
   private lastTorrentNumber = -1
   private readonly routes: ShardRoutes
+  private readonly withHidden: boolean
 
-  constructor(table: TableWriter) {
+  constructor(table: TableWriter, withHidden: boolean) {
+    this.withHidden = withHidden
     this.routes = new ShardRoutes(table.store)
     this.table = table
     this.restoredPeerCountsPlusOne = new Uint32Array(table.store.control.torrentHighWater)
   }
 
-  /** False if the access lists deny the torrent, or it belongs to another shard. */
+  /** False if the torrent is hidden and left out, or belongs to another shard. */
   isRestored(infoHash: Int32Array): boolean {
-    return isTorrentAllowed(this.table.store, infoHash, 0) && this.routes.servesInfoHash(infoHash, 0)
+    const isWanted = this.withHidden || isTorrentAllowed(this.table.store, infoHash, 0)
+    return isWanted && this.routes.servesInfoHash(infoHash, 0)
   }
 
   countPeersOfBackupRecord({
@@ -161,7 +165,7 @@ export class SwarmBuilder {
   /** The PEER_SETS that are being built. After the swap, they are the old ones. */
   private readonly ipv4Sets = new Int32Array(PEER_SETS.wordCount)
   private readonly ipv6Sets = new Int32Array(PEER_SETS.wordCount)
-  private readonly peerLifetimeBuckets: number
+  private readonly peerLifetime: PeerLifetime
   /** The torrent that is being built, with a copy of its first record and publication. */
   private torrent: {
     readonly k: number
@@ -170,9 +174,9 @@ export class SwarmBuilder {
     hasSharedAddress: boolean
   } | null = null
 
-  constructor(table: TableWriter) {
+  constructor(table: TableWriter, peerLifetime = new PeerLifetime(table.store)) {
     this.table = table
-    this.peerLifetimeBuckets = lifetimeBuckets(table.store)
+    this.peerLifetime = peerLifetime
   }
 
   /** Builds the torrents of a chunk for which `isDue` returns true. */
@@ -200,7 +204,7 @@ export class SwarmBuilder {
   private addPeer(peer: ExportedPeer, v6: boolean, details: number): void {
     const { store } = this.table
     const { words } = peer.memory
-    if (peer.age > this.peerLifetimeBuckets) return
+    if (this.peerLifetime.isOver(peer.age)) return
     const family = store.peersOf(v6)
     family.setLookupEndpoint(words, peer.offset, peer.port)
     const sets = v6 ? this.ipv6Sets : this.ipv4Sets

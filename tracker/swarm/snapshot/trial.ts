@@ -3,11 +3,11 @@
 // details.
 
 import { formatCount } from '@skep/wire/format.ts'
+import { PeerLifetime } from '../peers/expiry.ts'
 import { TableWriter } from '../peers/table.ts'
 import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import { writeSettings } from '../table/settings.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
 import { RESTORED_PARTS, SwarmBuilder } from './replace.ts'
 
@@ -24,16 +24,18 @@ export class RestoreTrial {
   private readonly store: Store
   readonly trialTable: Store
   private readonly builder: SwarmBuilder
+  private readonly withHidden: boolean
 
-  constructor(store: Store) {
+  /** Unless `withHidden` is true, the trial leaves out the torrents that the access lists reject. */
+  constructor(store: Store, withHidden = true) {
+    this.withHidden = withHidden
     this.store = store
     this.trialTable = new Store(allocateTableBuffers({ ...store.limits, details: false }, true))
     const { control, hashing } = this.trialTable
     control.indexLog2Size = INITIAL_INDEX_LOG2_SIZE
     control.hashKey = store.control.hashKey
-    writeSettings(control, store.settings)
     hashing.reloadHashKey()
-    this.builder = new SwarmBuilder(new TableWriter(this.trialTable))
+    this.builder = new SwarmBuilder(new TableWriter(this.trialTable), new PeerLifetime(store))
   }
 
   /** Adds the next chunk, which must be valid. */
@@ -45,7 +47,7 @@ export class RestoreTrial {
       const isStray =
         !isServed && this.store.findTorrentOffset(infoHash, 0) >= 0 && !routes.isLeftover(infoHash, 0)
       this.countStrayPeers(isStray)
-      return (isServed || isStray) && isTorrentAllowed(this.store, infoHash, 0)
+      return (isServed || isStray) && (this.withHidden || isTorrentAllowed(this.store, infoHash, 0))
     })
   }
 

@@ -1,5 +1,6 @@
 // The replicated allow and deny lists of info_hashes. A denied info_hash is always rejected. While the allow
-// list is active, any info_hash that is not on it is rejected too. A seqlock guards both lists.
+// list is active, any info_hash that is not on it is rejected too. A seqlock guards both lists. The swarm
+// of a rejected info_hash is hidden (peers/hidden-swarms.ts).
 //
 // The lists share the records in `accessRecords`, which never move. A link is a record's number + 1.
 //
@@ -8,9 +9,9 @@
 
 import { ACCESS_RECORD, COPIED_ACCESS_RECORD } from '../records/access.ts'
 import { CONTROL } from '../records/control.ts'
-import type { ACCESS_OPERATIONS } from '../records/entry.ts'
 import { areWordsEqual, copyRecord, copyWords, wordsOf } from '../records/record.ts'
 import { INFO_HASH_WORDS } from '../records/torrent.ts'
+import { type AccessOperation, EFFECT_ON_ENTRIES, isActiveAfter } from './list-operations.ts'
 import type { Store } from './store.ts'
 
 const RECORD_WORDS = ACCESS_RECORD.wordCount
@@ -28,12 +29,6 @@ const REVISION = { [ALLOW_LIST]: 'allowListRevision', [DENY_LIST]: 'denyListRevi
 export const MAX_INFO_HASHES_PER_ENTRY = 32_768
 /** Maximum number of attempts to read the lists during a change. They take far longer than one change. */
 const MAX_READ_TRIES = 1 << 24
-
-/**
- * The last three are the steps of a change that needs several log entries. `insert` and `delete` neither
- * activate nor deactivate the list, and `deactivate` keeps its entries.
- */
-export type AccessOperation = (typeof ACCESS_OPERATIONS)[number]
 
 /** True if the lists allow the info_hash at words[at]. */
 export function isTorrentAllowed(store: Store, words: Int32Array, at: number): boolean {
@@ -126,12 +121,13 @@ export function changeAccessList(
 ): void {
   const { control, controlWords } = store
   const before = accessListStatus(store, list)
-  const isAddition = operation === 'replace' || operation === 'add' || operation === 'insert'
-  const kept = accessEntryCount(store) - (operation === 'replace' ? before.entries : 0)
+  const effect = EFFECT_ON_ENTRIES[operation]
+  const isAddition = effect !== 'remove' && operation !== 'clear'
+  const kept = accessEntryCount(store) - (effect === 'replace' ? before.entries : 0)
   if (revision !== 0 && revision <= before.revision) return
   if (isAddition && kept + hashes.length / INFO_HASH_WORDS > store.limits.access) return
   Atomics.add(controlWords, SEQLOCK, 1)
-  if (operation === 'replace' || operation === 'off') {
+  if (effect === 'replace') {
     // The records that stay are not written, so other shards get only the difference.
     const staying = new Set<number>()
     for (let at = 0; isAddition && at < hashes.length; at += INFO_HASH_WORDS)
@@ -142,9 +138,9 @@ export function changeAccessList(
   }
   for (let at = 0; at < hashes.length; at += INFO_HASH_WORDS)
     setMembership(store, list, hashes, at, isAddition)
-  const deniesNothing = operation === 'remove' && list === DENY_LIST && control.denyListEntries === 0
-  if (operation === 'off' || operation === 'deactivate' || deniesNothing) control.activeAccessLists &= ~list
-  else if (operation !== 'insert' && operation !== 'delete') control.activeAccessLists |= list
+  const deniesNothing = list === DENY_LIST && control.denyListEntries === 0
+  if (isActiveAfter(operation, before, deniesNothing)) control.activeAccessLists |= list
+  else control.activeAccessLists &= ~list
   control[REVISION[list]] = revision || before.revision + 1
   Atomics.add(controlWords, SEQLOCK, 1)
 }

@@ -47,6 +47,12 @@ export function writeClientLists(control: Control, lists: ClientLists): void {
   Atomics.store(control.memory.words, CONTROL.offsets.clientListsChecksum, checksumOf(lists))
 }
 
+/** Returns a function that tells whether the peer_id in its argument starts with a prefix of `list`. */
+export function clientListMatcher(list: string): (peerId: Int32Array) => boolean {
+  const prefixes = prefixesOf(list)
+  return (peerId) => hasPrefix(peerId, 0, prefixes)
+}
+
 /** One thread's copy of the lists. It allocates only after they have changed. */
 export class ClientFilter {
   private readonly control: Control

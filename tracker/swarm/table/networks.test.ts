@@ -17,7 +17,7 @@ function setUp() {
   let revision = 0
   return {
     store,
-    change: (operation: 'replace' | 'add' | 'remove' | 'off', ...networks: Uint8Array[]) =>
+    change: (operation: 'replace' | 'add' | 'remove' | 'clear', ...networks: Uint8Array[]) =>
       apply.apply(deniedNetworksChangeEntry(operation, ++revision, Buffer.concat(networks))),
   }
 }
@@ -43,7 +43,7 @@ test('the list of denied networks can be replaced, added to, removed from and tu
   assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [false, true])
   change('replace', near!)
   assert.deepEqual([denies('192.0.2.9'), denies('198.51.100.9')], [true, false])
-  change('off')
+  change('clear')
   assert.deepEqual([denies('192.0.2.9'), denied.hasEntries], [false, false])
   assert.deepEqual(deniedNetworksStatus(store), { active: false, entries: 0, revision: 5 })
 })

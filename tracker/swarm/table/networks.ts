@@ -7,8 +7,9 @@ import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { DENIED_NETWORK } from '../records/access.ts'
 import { CONTROL } from '../records/control.ts'
 import { toBytes, toWords } from '../records/record.ts'
-import type { AccessList, AccessOperation } from './access.ts'
+import type { AccessList } from './access.ts'
 import { MAX_DENIED_NETWORKS } from './layout.ts'
+import { type AccessOperation, EFFECT_ON_ENTRIES, isActiveAfter } from './list-operations.ts'
 import type { Store } from './store.ts'
 
 const SEQLOCK = CONTROL.offsets.networksSeqlock
@@ -24,7 +25,7 @@ export function deniedNetworksStatus({ control, deniedNetworks }: Store) {
   }
 }
 
-/** Returns the denied networks, sorted, with 20 bytes each. */
+/** Returns the listed networks, sorted, with 20 bytes each. The list may be off. */
 export function deniedNetworks(store: Store): Uint8Array[] {
   for (;;) {
     const sequence = Atomics.load(store.controlWords, SEQLOCK)
@@ -49,23 +50,29 @@ export function changeDeniedNetworks(
   const { control, controlWords, deniedNetworks: table } = store
   const now = control.networksRevision
   if (revision !== 0 && revision <= now) return false
-  const rows = new Map<string, Uint8Array>()
-  const keep = operation === 'add' || operation === 'remove'
-  for (const row of keep ? deniedNetworks(store) : []) rows.set(row.join(), row)
-  for (const row of splitNetworks(networks)) {
-    if (operation === 'remove') rows.delete(row.join())
-    else if (operation !== 'off') rows.set(row.join(), row)
-  }
-  if (rows.size > MAX_DENIED_NETWORKS) return false
-  const sorted = [...rows.values()].sort((a, b) => compareNetworks(a, b, 0))
+  const before = deniedNetworksStatus(store)
+  const sorted = networksAfter(store, operation, networks)
+  if (sorted.length > MAX_DENIED_NETWORKS) return false
   Atomics.add(controlWords, SEQLOCK, 1)
   for (const [i, row] of sorted.entries()) table.editAt(i).network = toWords(row)
   for (let i = sorted.length; i < table.state.count; i++) table.clear(table.read(i))
   table.state.count = sorted.length
-  control.areNetworksDenied = operation !== 'off' && (operation !== 'remove' || sorted.length > 0)
+  control.areNetworksDenied = isActiveAfter(operation, before, sorted.length === 0)
   control.networksRevision = revision || now + 1
   Atomics.add(controlWords, SEQLOCK, 1)
   return true
+}
+
+/** Returns the sorted networks that the list would have after an operation. */
+export function networksAfter(store: Store, operation: AccessOperation, networks: Uint8Array): Uint8Array[] {
+  const effect = EFFECT_ON_ENTRIES[operation]
+  const rows = new Map<string, Uint8Array>()
+  for (const row of effect === 'replace' ? [] : deniedNetworks(store)) rows.set(row.join(), row)
+  for (const row of splitNetworks(networks)) {
+    if (effect === 'remove') rows.delete(row.join())
+    else if (operation !== 'clear') rows.set(row.join(), row)
+  }
+  return [...rows.values()].sort((a, b) => compareNetworks(a, b, 0))
 }
 
 /** One thread's lookup structure for denied addresses. Call `reloadIfChanged` periodically. */
@@ -83,7 +90,7 @@ export class DeniedNetworks extends NetworkSet {
     const sequence = Atomics.load(this.store.controlWords, SEQLOCK)
     // The sequence is negative while a snapshot is being installed.
     if (sequence === this.loadedSeqlockValue || sequence < 0 || (sequence & 1) === 1) return
-    this.load(deniedNetworks(this.store))
+    this.load(this.store.control.areNetworksDenied ? deniedNetworks(this.store) : [])
     // Remember the seqlock sequence from before the list was read, so that a concurrent update causes another
     // reload.
     this.loadedSeqlockValue = sequence

@@ -20,7 +20,9 @@ const STORED_PUBLICATION = defineRecord({ ...FLAGS, publishedSeconds: uint32, ..
 const SHARED_FIELDS = Object.keys({ ...FLAGS, ...SIZES })
 
 const BLOCK_DATA_WORDS = PUBLICATION_BLOCK.fields.data.bitCount / 32
-const MAX_BLOCKS = Math.ceil(storedWordCount(MAX_PUBLICATION_NAME_BYTES) / BLOCK_DATA_WORDS)
+export const MAX_PUBLICATION_BLOCKS = Math.ceil(
+  storedWordCount(MAX_PUBLICATION_NAME_BYTES) / BLOCK_DATA_WORDS,
+)
 
 export type Publication = {
   readonly name: string
@@ -127,7 +129,7 @@ const decoder = new TextDecoder()
 
 /** Holds a copy of one publication at a time, which it decodes on demand. */
 export class PublicationCopy {
-  private readonly data = new Int32Array(MAX_BLOCKS * BLOCK_DATA_WORDS)
+  private readonly data = new Int32Array(MAX_PUBLICATION_BLOCKS * BLOCK_DATA_WORDS)
   private readonly stored = STORED_PUBLICATION.over(this.data)
 
   /**

@@ -17,14 +17,8 @@ import {
 } from '../entries/entry.ts'
 import { EntryApplier, MAX_CLOCK_ADVANCE_PER_ENTRY_MS } from '../machine/apply.ts'
 import { Announcer } from '../queries/announce.ts'
-import {
-  type AccessOperation,
-  ALLOW_LIST,
-  accessListStatus,
-  DENY_LIST,
-  isTorrentAllowed,
-  listedRecords,
-} from './access.ts'
+import { ACCESS_OPERATIONS } from '../records/entry.ts'
+import { ALLOW_LIST, accessListStatus, DENY_LIST, isTorrentAllowed, listedRecords } from './access.ts'
 import {
   BOGON_ADDRESS,
   classifyIpv4Address,
@@ -172,7 +166,7 @@ test('cluster time only moves forward, by a bounded step per entry', () => {
   assert.equal(w.store.timeMs, 1500 + MAX_CLOCK_ADVANCE_PER_ENTRY_MS)
 })
 
-test('the deny list overrides the allow list, old list revisions are ignored, and a denied swarm is emptied', () => {
+test('the deny list overrides the allow list, old list revisions are ignored, and a denied swarm stays', () => {
   const w = createBootstrappedTable()
   const announcer = new Announcer(w.store, 1)
   const out = new Uint16Array(900)
@@ -185,7 +179,7 @@ test('the deny list overrides the allow list, old list revisions are ignored, an
   assert.equal(classify(2), 'denied')
   w.apply.apply(buildBatchEntry(2, [buildChangeRecord(2, 3)], 2000))
   assert.equal(w.store.readCounter('changes_denied'), 1)
-  assert.equal(w.store.peerCount, 1, 'the sweep has emptied the denied swarm')
+  assert.equal(w.store.peerCount, 3, 'the sweep keeps the denied swarm')
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 1, testInfoHashBytes(1, 2)))
   assert.equal(classify(1), 'needs commit')
   assert.equal(classify(2), 'denied', 'deny wins')
@@ -200,7 +194,7 @@ test('the deny list overrides the allow list, old list revisions are ignored, an
   assert.equal(listedRecords(w.store, ALLOW_LIST).length, 3)
   w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'replace', 3, testInfoHashBytes()))
   assert.equal(classify(1), 'denied', 'an empty allow list allows nothing')
-  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'off', 4, testInfoHashBytes()))
+  w.apply.apply(accessListChangeEntry(ALLOW_LIST, 'clear', 4, testInfoHashBytes()))
   assert.equal(classify(3), 'needs commit')
 })
 
@@ -210,7 +204,7 @@ test('access lists match a set model under random operations and never exceed th
       fc.array(
         fc.record({
           list: fc.constantFrom(ALLOW_LIST, DENY_LIST) as fc.Arbitrary<1 | 2>,
-          operation: fc.constantFrom<AccessOperation>('replace', 'add', 'remove', 'off'),
+          operation: fc.constantFrom(...ACCESS_OPERATIONS),
           hashes: fc.uniqueArray(fc.integer({ min: 1, max: 90 }), { maxLength: 60 }),
         }),
         { maxLength: 20 },
@@ -222,19 +216,21 @@ test('access lists match a set model under random operations and never exceed th
         for (const { list, operation, hashes } of steps) {
           w.apply.apply(accessListChangeEntry(list, operation, 0, testInfoHashBytes(...hashes)))
           const set = sets[list]
-          if (operation === 'replace' || operation === 'off') set.clear()
+          const isAmong = (...names: string[]): boolean => names.includes(operation)
+          if (isAmong('replace', 'activate') || (isAmong('add') && set.size === 0)) active[list] = true
+          if (isAmong('replace', 'fill', 'clear')) set.clear()
           for (const h of hashes)
-            if (operation === 'remove') set.delete(h)
-            else if (operation !== 'off') set.add(h)
-          active[list] =
-            operation !== 'off' && !(operation === 'remove' && list === DENY_LIST && set.size === 0)
+            if (isAmong('remove', 'delete')) set.delete(h)
+            else if (!isAmong('clear')) set.add(h)
+          if (isAmong('deactivate', 'clear') || (isAmong('remove') && list === DENY_LIST && set.size === 0))
+            active[list] = false
         }
         for (const list of [ALLOW_LIST, DENY_LIST] as const)
           assert.equal(accessListStatus(w.store, list).entries, sets[list].size)
         for (let h = 1; h <= 92; h++)
           assert.equal(
             isTorrentAllowed(w.store, testInfoHashWords(h), 0),
-            !sets[2].has(h) && (!active[1] || sets[1].has(h)),
+            !(active[2] && sets[2].has(h)) && (!active[1] || sets[1].has(h)),
             `hash ${h}`,
           )
       },

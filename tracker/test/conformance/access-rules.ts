@@ -79,6 +79,9 @@ async function checkPasskeys(
   await cell.assertPeerCount(before + cases.filter(([, failure]) => failure === null).length)
 }
 
+/** The expiry sweep covers a small table within this time. */
+const SWEEP_MS = 1200
+
 export const ACCESS_RULES: readonly Rule[] = [
   {
     name: 'rejects a bogon address',
@@ -135,9 +138,9 @@ export const ACCESS_RULES: readonly Rule[] = [
     },
   },
   {
-    name: 'rejects a denied torrent, but still removes a peer that leaves it',
+    name: 'hides a denied torrent until it is allowed again, but still removes a peer that leaves it',
     async *check(cell) {
-      const client = await cell.join()
+      const [client] = [await cell.join(), await cell.join()]
       yield async (deployment, cells) => {
         await deployment.deny(
           'DENY',
@@ -147,7 +150,12 @@ export const ACCESS_RULES: readonly Rule[] = [
       }
       await (await cell.connect()).fails('denied_torrent')
       for (const event of ['', 'stopped'] as const) await client.fails('denied_torrent', { event })
-      await cell.assertPeerCount(0)
+      assert.partialDeepStrictEqual(await client.scrape(), { seeders: 0, leechers: 0 })
+      yield async (deployment, cells) => {
+        await sleep(SWEEP_MS)
+        await deployment.unblock(cells.map(({ infoHash }) => infoHash))
+      }
+      await cell.assertPeerCount(1)
     },
   },
   {

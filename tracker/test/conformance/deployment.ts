@@ -93,6 +93,14 @@ export class Deployment {
     })
   }
 
+  async unblock(infoHashes: readonly Uint8Array[]): Promise<void> {
+    await this.cluster.control('ChangeAccess', {
+      list: 'ACCESS_LIST_DENY',
+      operation: 'ACCESS_OPERATION_REMOVE',
+      entries: infoHashes.map((entry) => entry.toBase64()),
+    })
+  }
+
   /** Waits until the owner has applied the configuration of shard 0, by denying one more torrent. */
   async waitForConfiguration(): Promise<void> {
     const infoHash = await this.newTorrent()

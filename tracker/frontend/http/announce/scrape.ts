@@ -1,5 +1,6 @@
 // Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
 
+import { isSwarmHidden } from '../../../swarm/peers/hidden-swarms.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import { TORRENT } from '../../../swarm/records/torrent.ts'
 import type { Store } from '../../../swarm/table/store.ts'
@@ -41,21 +42,21 @@ export function countsByInfoHash(
 }
 
 /**
- * Returns the counts of all torrents by info_hash, or null if there are more than MAX_FULL_SCRAPE_TORRENTS.
- * `isIncluded` selects torrents by the info_hash at words[at].
+ * Returns the counts of all torrents that are not hidden by info_hash, or null if there are more than
+ * MAX_FULL_SCRAPE_TORRENTS. `isIncluded` selects torrents by the info_hash at words[at].
  */
 export function scrapeAllTorrents(
   announcer: Announcer,
   store: Store,
   isIncluded: (words: Int32Array, at: number) => boolean = () => true,
 ): Map<string, SwarmCounts> | null {
-  if (store.torrentCount > MAX_FULL_SCRAPE_TORRENTS) return null
+  if (store.torrentCount - store.control.hiddenTorrents > MAX_FULL_SCRAPE_TORRENTS) return null
   const { torrentRecords } = store
   const bytes = new Uint8Array(torrentRecords.buffer)
   const files = new Map<string, SwarmCounts>()
   const top = store.control.torrentHighWater * TORRENT.wordCount
-  for (let k = 0; k < top; k += TORRENT.wordCount)
-    if (store.torrentAt(k).isInUse && isIncluded(torrentRecords, k))
+  for (let k = 0; k < top && files.size <= MAX_FULL_SCRAPE_TORRENTS; k += TORRENT.wordCount)
+    if (store.torrentAt(k).isInUse && !isSwarmHidden(store, k) && isIncluded(torrentRecords, k))
       files.set(infoHashAsLatin1At(bytes, k), swarmCountsAt(announcer, torrentRecords, k))
-  return files
+  return files.size > MAX_FULL_SCRAPE_TORRENTS ? null : files
 }

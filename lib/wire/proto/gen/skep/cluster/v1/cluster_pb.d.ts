@@ -2048,6 +2048,13 @@ export declare const GetSettingsResponseSchema: GenMessage<GetSettingsResponse, 
  */
 export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSettingsRequest"> & {
   /**
+   * Returns a preview and changes nothing.
+   *
+   * @generated from field: bool dry_run = 100;
+   */
+  dryRun: boolean;
+
+  /**
    * @generated from field: optional uint32 interval_seconds = 1;
    */
   intervalSeconds?: number | undefined;
@@ -2114,6 +2121,13 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
  * @generated from message skep.cluster.v1.ChangeSettingsRequest
  */
 export declare type ChangeSettingsRequestJson = {
+  /**
+   * Returns a preview and changes nothing.
+   *
+   * @generated from field: bool dry_run = 100;
+   */
+  dryRun?: boolean;
+
   /**
    * @generated from field: optional uint32 interval_seconds = 1;
    */
@@ -2189,6 +2203,13 @@ export declare type ChangeSettingsResponse = Message<"skep.cluster.v1.ChangeSett
    * @generated from field: skep.cluster.v1.Settings settings = 1;
    */
   settings?: Settings | undefined;
+
+  /**
+   * Only for a dry run.
+   *
+   * @generated from field: skep.cluster.v1.ChangePreview preview = 2;
+   */
+  preview?: ChangePreview | undefined;
 };
 
 /**
@@ -2199,6 +2220,13 @@ export declare type ChangeSettingsResponseJson = {
    * @generated from field: skep.cluster.v1.Settings settings = 1;
    */
   settings?: SettingsJson;
+
+  /**
+   * Only for a dry run.
+   *
+   * @generated from field: skep.cluster.v1.ChangePreview preview = 2;
+   */
+  preview?: ChangePreviewJson;
 };
 
 /**
@@ -2206,6 +2234,78 @@ export declare type ChangeSettingsResponseJson = {
  * Use `create(ChangeSettingsResponseSchema)` to create a new message.
  */
 export declare const ChangeSettingsResponseSchema: GenMessage<ChangeSettingsResponse, {jsonType: ChangeSettingsResponseJson}>;
+
+/**
+ * What a change would reject or delete on all shards.
+ *
+ * @generated from message skep.cluster.v1.ChangePreview
+ */
+export declare type ChangePreview = Message<"skep.cluster.v1.ChangePreview"> & {
+  /**
+   * The swarms that have affected peers, and those peers. For settings and networks, they are upper bounds.
+   *
+   * @generated from field: uint32 swarms = 1;
+   */
+  swarms: number;
+
+  /**
+   * @generated from field: uint32 peers = 2;
+   */
+  peers: number;
+
+  /**
+   * The number of entries that replacing or clearing a list deletes.
+   *
+   * @generated from field: uint32 deleted_entries = 3;
+   */
+  deletedEntries: number;
+
+  /**
+   * A shard did not respond, so its swarms are not counted.
+   *
+   * @generated from field: bool incomplete = 4;
+   */
+  incomplete: boolean;
+};
+
+/**
+ * What a change would reject or delete on all shards.
+ *
+ * @generated from message skep.cluster.v1.ChangePreview
+ */
+export declare type ChangePreviewJson = {
+  /**
+   * The swarms that have affected peers, and those peers. For settings and networks, they are upper bounds.
+   *
+   * @generated from field: uint32 swarms = 1;
+   */
+  swarms?: number;
+
+  /**
+   * @generated from field: uint32 peers = 2;
+   */
+  peers?: number;
+
+  /**
+   * The number of entries that replacing or clearing a list deletes.
+   *
+   * @generated from field: uint32 deleted_entries = 3;
+   */
+  deletedEntries?: number;
+
+  /**
+   * A shard did not respond, so its swarms are not counted.
+   *
+   * @generated from field: bool incomplete = 4;
+   */
+  incomplete?: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.ChangePreview.
+ * Use `create(ChangePreviewSchema)` to create a new message.
+ */
+export declare const ChangePreviewSchema: GenMessage<ChangePreview, {jsonType: ChangePreviewJson}>;
 
 /**
  * @generated from message skep.cluster.v1.GetAccessRequest
@@ -2399,6 +2499,20 @@ export declare type ChangeAccessRequest = Message<"skep.cluster.v1.ChangeAccessR
    * @generated from field: uint32 upload_id = 6;
    */
   uploadId: number;
+
+  /**
+   * For REPLACE and ADD: a list that is off stays off.
+   *
+   * @generated from field: bool keep_off = 7;
+   */
+  keepOff: boolean;
+
+  /**
+   * Returns a preview and changes nothing. An upload stays open, so the request can be repeated without it.
+   *
+   * @generated from field: bool dry_run = 8;
+   */
+  dryRun: boolean;
 };
 
 /**
@@ -2443,6 +2557,20 @@ export declare type ChangeAccessRequestJson = {
    * @generated from field: uint32 upload_id = 6;
    */
   uploadId?: number;
+
+  /**
+   * For REPLACE and ADD: a list that is off stays off.
+   *
+   * @generated from field: bool keep_off = 7;
+   */
+  keepOff?: boolean;
+
+  /**
+   * Returns a preview and changes nothing. An upload stays open, so the request can be repeated without it.
+   *
+   * @generated from field: bool dry_run = 8;
+   */
+  dryRun?: boolean;
 };
 
 /**
@@ -2476,6 +2604,13 @@ export declare type ChangeAccessResponse = Message<"skep.cluster.v1.ChangeAccess
    * @generated from field: uint32 upload_id = 4;
    */
   uploadId: number;
+
+  /**
+   * Only for a dry run.
+   *
+   * @generated from field: skep.cluster.v1.ChangePreview preview = 5;
+   */
+  preview?: ChangePreview | undefined;
 };
 
 /**
@@ -2503,6 +2638,13 @@ export declare type ChangeAccessResponseJson = {
    * @generated from field: uint32 upload_id = 4;
    */
   uploadId?: number;
+
+  /**
+   * Only for a dry run.
+   *
+   * @generated from field: skep.cluster.v1.ChangePreview preview = 5;
+   */
+  preview?: ChangePreviewJson;
 };
 
 /**
@@ -2510,6 +2652,80 @@ export declare type ChangeAccessResponseJson = {
  * Use `create(ChangeAccessResponseSchema)` to create a new message.
  */
 export declare const ChangeAccessResponseSchema: GenMessage<ChangeAccessResponse, {jsonType: ChangeAccessResponseJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.DeleteSwarmRequest
+ */
+export declare type DeleteSwarmRequest = Message<"skep.cluster.v1.DeleteSwarmRequest"> & {
+  /**
+   * 20 bytes.
+   *
+   * @generated from field: bytes info_hash = 1;
+   */
+  infoHash: Uint8Array;
+
+  /**
+   * Changes nothing.
+   *
+   * @generated from field: bool dry_run = 2;
+   */
+  dryRun: boolean;
+};
+
+/**
+ * @generated from message skep.cluster.v1.DeleteSwarmRequest
+ */
+export declare type DeleteSwarmRequestJson = {
+  /**
+   * 20 bytes.
+   *
+   * @generated from field: bytes info_hash = 1;
+   */
+  infoHash?: string;
+
+  /**
+   * Changes nothing.
+   *
+   * @generated from field: bool dry_run = 2;
+   */
+  dryRun?: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.DeleteSwarmRequest.
+ * Use `create(DeleteSwarmRequestSchema)` to create a new message.
+ */
+export declare const DeleteSwarmRequestSchema: GenMessage<DeleteSwarmRequest, {jsonType: DeleteSwarmRequestJson}>;
+
+/**
+ * @generated from message skep.cluster.v1.DeleteSwarmResponse
+ */
+export declare type DeleteSwarmResponse = Message<"skep.cluster.v1.DeleteSwarmResponse"> & {
+  /**
+   * The swarm as it was before the call. It counts even if it is hidden or has no peers.
+   *
+   * @generated from field: skep.cluster.v1.ChangePreview preview = 1;
+   */
+  preview?: ChangePreview | undefined;
+};
+
+/**
+ * @generated from message skep.cluster.v1.DeleteSwarmResponse
+ */
+export declare type DeleteSwarmResponseJson = {
+  /**
+   * The swarm as it was before the call. It counts even if it is hidden or has no peers.
+   *
+   * @generated from field: skep.cluster.v1.ChangePreview preview = 1;
+   */
+  preview?: ChangePreviewJson;
+};
+
+/**
+ * Describes the message skep.cluster.v1.DeleteSwarmResponse.
+ * Use `create(DeleteSwarmResponseSchema)` to create a new message.
+ */
+export declare const DeleteSwarmResponseSchema: GenMessage<DeleteSwarmResponse, {jsonType: DeleteSwarmResponseJson}>;
 
 /**
  * @generated from message skep.cluster.v1.HistoryRequest
@@ -7246,6 +7462,13 @@ export declare type LocateTorrentResponse = Message<"skep.cluster.v1.LocateTorre
    * @generated from field: repeated string addresses = 4;
    */
   addresses: string[];
+
+  /**
+   * For the v2 info-hash of a registered hybrid torrent, its v1 info-hash.
+   *
+   * @generated from field: bytes hybrid_info_hash_v1 = 5;
+   */
+  hybridInfoHashV1: Uint8Array;
 };
 
 /**
@@ -7277,6 +7500,13 @@ export declare type LocateTorrentResponseJson = {
    * @generated from field: repeated string addresses = 4;
    */
   addresses?: string[];
+
+  /**
+   * For the v2 info-hash of a registered hybrid torrent, its v1 info-hash.
+   *
+   * @generated from field: bytes hybrid_info_hash_v1 = 5;
+   */
+  hybridInfoHashV1?: string;
 };
 
 /**
@@ -7495,6 +7725,8 @@ export declare type PasskeyModeJson = "PASSKEY_MODE_UNSPECIFIED" | "PASSKEY_MODE
 export declare const PasskeyModeSchema: GenEnum<PasskeyMode, PasskeyModeJson>;
 
 /**
+ * The swarm of a rejected torrent is hidden from scrapes and lists, and expires as usual.
+ *
  * @generated from enum skep.cluster.v1.AccessList
  */
 export enum AccessList {
@@ -7526,6 +7758,8 @@ export enum AccessList {
 }
 
 /**
+ * The swarm of a rejected torrent is hidden from scrapes and lists, and expires as usual.
+ *
  * @generated from enum skep.cluster.v1.AccessList
  */
 export declare type AccessListJson = "ACCESS_LIST_UNSPECIFIED" | "ACCESS_LIST_ALLOW" | "ACCESS_LIST_DENY" | "ACCESS_LIST_NETWORKS";
@@ -7545,11 +7779,15 @@ export enum AccessOperation {
   UNSPECIFIED = 0,
 
   /**
+   * Replaces the entries and turns the list on.
+   *
    * @generated from enum value: ACCESS_OPERATION_REPLACE = 1;
    */
   REPLACE = 1,
 
   /**
+   * Adds entries. It turns the list on only if the list was empty.
+   *
    * @generated from enum value: ACCESS_OPERATION_ADD = 2;
    */
   ADD = 2,
@@ -7560,17 +7798,31 @@ export enum AccessOperation {
   REMOVE = 3,
 
   /**
-   * Clears and deactivates the list.
+   * Turns the list off. It keeps its entries.
    *
    * @generated from enum value: ACCESS_OPERATION_OFF = 4;
    */
   OFF = 4,
+
+  /**
+   * Adds any entries of the request, and turns the list on.
+   *
+   * @generated from enum value: ACCESS_OPERATION_ON = 5;
+   */
+  ON = 5,
+
+  /**
+   * Deletes all entries and turns the list off.
+   *
+   * @generated from enum value: ACCESS_OPERATION_CLEAR = 6;
+   */
+  CLEAR = 6,
 }
 
 /**
  * @generated from enum skep.cluster.v1.AccessOperation
  */
-export declare type AccessOperationJson = "ACCESS_OPERATION_UNSPECIFIED" | "ACCESS_OPERATION_REPLACE" | "ACCESS_OPERATION_ADD" | "ACCESS_OPERATION_REMOVE" | "ACCESS_OPERATION_OFF";
+export declare type AccessOperationJson = "ACCESS_OPERATION_UNSPECIFIED" | "ACCESS_OPERATION_REPLACE" | "ACCESS_OPERATION_ADD" | "ACCESS_OPERATION_REMOVE" | "ACCESS_OPERATION_OFF" | "ACCESS_OPERATION_ON" | "ACCESS_OPERATION_CLEAR";
 
 /**
  * Describes the enum skep.cluster.v1.AccessOperation.
@@ -7942,6 +8194,17 @@ export declare const Cluster: GenService<{
     methodKind: "unary";
     input: typeof ChangeAccessRequestSchema;
     output: typeof ChangeAccessResponseSchema;
+  },
+  /**
+   * Deletes a swarm's peers, publication and completed count. Its clients can announce again, unless an access
+   * list rejects the torrent. The call is idempotent.
+   *
+   * @generated from rpc skep.cluster.v1.Cluster.DeleteSwarm
+   */
+  deleteSwarm: {
+    methodKind: "unary";
+    input: typeof DeleteSwarmRequestSchema;
+    output: typeof DeleteSwarmResponseSchema;
   },
   /**
    * Returns the networks and torrents with the most requests at this replica, busiest first. The rates are

@@ -1,0 +1,204 @@
+// Counts the swarms and peers that a change of the configuration would reject, before it is made. The table
+// is read without locks, so the counts are approximate while it changes.
+
+import { splitNetworks } from '@skep/wire/net/network.ts'
+import { NetworkSet } from '@skep/wire/net/network-set.ts'
+import { keysOf } from '@skep/wire/objects.ts'
+import { identityTagForPasskey } from '../accounting/announce.ts'
+import { isSwarmHidden } from '../peers/hidden-swarms.ts'
+import { peerIdPrefixOf, webPeerSetOffset } from '../peers/web-peers.ts'
+import { toBytes } from '../records/record.ts'
+import { INFO_HASH_WORDS, PEER_ID_WORDS, TORRENT } from '../records/torrent.ts'
+import { ShardRoutes } from '../slots/ring/routes.ts'
+import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
+import { clientListMatcher } from '../table/client-lists.ts'
+import { DeniedNetworks } from '../table/networks.ts'
+import type { Settings } from '../table/settings.ts'
+import type { Store } from '../table/store.ts'
+
+/** The number of torrents, peers or accounts that are read before other work may run. */
+const READS_PER_STEP = 32_768
+
+/** An empty selection has all live swarms that are not hidden. Each field narrows it. */
+export type SwarmSelection = {
+  /** Five words for each info_hash. */
+  readonly infoHashes?: Int32Array | undefined
+  /** Selects the peers that these settings reject, and the current ones do not. */
+  readonly settings?: Partial<Settings> | undefined
+  /** Selects the peers in these networks that are not denied yet. Each network has 20 bytes. */
+  readonly networks?: Uint8Array | undefined
+}
+
+export type AffectedSwarms = { swarms: number; peers: number }
+
+/** True if the peer is rejected, or null if the table does not have what decides that. */
+type PeerRule = (peer: StoredPeer) => boolean | null
+
+/** For each setting that can reject announces, the rule that a value gives. */
+const RULES_BY_SETTING: {
+  readonly [K in keyof Required<Settings>]: null | ((value: Settings[K]) => PeerRule)
+} = {
+  intervalSeconds: null,
+  intervalMaxSeconds: null,
+  numwantDefault: null,
+  numwantMax: null,
+  allowPrivate: (mode) => (peer) => mode === 'off' && peer.hasPrivateAddress,
+  publish: null,
+  passkeys: (mode) => (peer) => mode === 'required' && !peer.hasAccount,
+  presence: null,
+  hideOwnPeers: null,
+  allowClients: (list) => clientRuleOf(list, false),
+  denyClients: (list) => clientRuleOf(list, true),
+}
+
+/** True if a change of these settings can reject announces. */
+export function mayRejectPeers(settings: Partial<Settings>): boolean {
+  return keysOf(settings).some((name) => RULES_BY_SETTING[name] !== null)
+}
+
+/** Counts the selected swarms of this shard. Yields whenever the caller should let other work run. */
+export function* countAffectedSwarms(
+  store: Store,
+  selection: SwarmSelection,
+): Generator<void, AffectedSwarms> {
+  const routes = new ShardRoutes(store)
+  const rules = newRulesOf(store, selection)
+  const peer = new StoredPeer(store)
+  if (selection.settings?.passkeys === 'required') yield* peer.loadAccounts()
+  const counts = { swarms: 0, peers: 0 }
+  let reads = 0
+  for (const k of torrentOffsetsOf(store, selection.infoHashes)) {
+    if (++reads > READS_PER_STEP) {
+      reads = 0
+      yield
+    }
+    if (!store.torrentAt(k).isInUse || isSwarmHidden(store, k)) continue
+    // During a migration, two shards have the swarm.
+    if (routes.isSharded && routes.ownerOf(routes.slotOf(store.torrentRecords, k)) !== routes.localShard)
+      continue
+    const clients = store.seederCountOf(k) + store.leecherCountOf(k)
+    const peers = rules === null ? clients : Math.min(clients, peer.countRejected(k, rules))
+    if (rules !== null) reads += clients
+    counts.swarms += Math.sign(peers)
+    counts.peers += peers
+  }
+  return counts
+}
+
+function* torrentOffsetsOf(store: Store, infoHashes: Int32Array | undefined): Generator<number> {
+  if (infoHashes === undefined) {
+    for (let index = 0; index < store.control.torrentHighWater; index++) yield index * TORRENT.wordCount
+    return
+  }
+  const offsets = new Set<number>()
+  for (let at = 0; at < infoHashes.length; at += INFO_HASH_WORDS)
+    offsets.add(store.findTorrentOffset(infoHashes, at))
+  offsets.delete(-1)
+  yield* offsets
+}
+
+/** Returns the rules that select the newly rejected peers, or null if whole swarms are selected. */
+function newRulesOf(store: Store, { settings, networks }: SwarmSelection): PeerRule[] | null {
+  if (networks !== undefined) {
+    const [before, after] = [new DeniedNetworks(store), new NetworkSet().load(splitNetworks(networks))]
+    return [(peer) => peer.isIn(after) && !peer.isIn(before)]
+  }
+  if (settings === undefined) return null
+  const current = store.settings
+  return keysOf(settings).flatMap((name) => {
+    const ruleOf = RULES_BY_SETTING[name] as ((value: unknown) => PeerRule) | null
+    if (!ruleOf || settings[name] === current[name]) return []
+    const [before, after] = [ruleOf(current[name]), ruleOf(settings[name])]
+    return (peer: StoredPeer) => after(peer) !== false && before(peer) !== true
+  })
+}
+
+function clientRuleOf(list: string | undefined, rejectsListed: boolean): PeerRule {
+  if (!list) return () => false
+  const isListed = clientListMatcher(list)
+  return ({ peerId }) => peerId && isListed(peerId) === rejectsListed
+}
+
+/** Shows one stored peer at a time. */
+class StoredPeer {
+  private readonly store: Store
+  private isIpv6 = false
+  private isBrowser = false
+  private unit = 0
+  private readonly peerIdWords = new Int32Array(PEER_ID_WORDS)
+  /** The identity tags of the clients with a passkey, and a word of the keys of such browsers. */
+  private readonly accountKeys = new Set<number>()
+
+  constructor(store: Store) {
+    this.store = store
+  }
+
+  /** Prepares `hasAccount`. Yields like `countAffectedSwarms`. */
+  *loadAccounts(): Generator<void> {
+    const { accounts } = this.store
+    for (let first = 0; first < accounts.state.highWater; first += READS_PER_STEP) {
+      for (const { isWebPeer, webKey, peerIdHash, passkey } of accounts.recordsInUse(
+        first,
+        first + READS_PER_STEP,
+      ))
+        this.accountKeys.add(isWebPeer ? webKey[3]! : identityTagForPasskey(peerIdHash, passkey))
+      yield
+    }
+  }
+
+  /** Returns how many peers of the torrent at offset `k` one of the rules rejects. */
+  countRejected(k: number, rules: readonly PeerRule[]): number {
+    const { store } = this
+    let count = 0
+    const visit = (unit: number): void => {
+      this.unit = unit
+      if (rules.some((rule) => rule(this))) count++
+    }
+    this.isBrowser = false
+    for (this.isIpv6 of [false, true]) store.forEachPeer(k, this.isIpv6, visit)
+    this.isBrowser = true
+    const e = store.extensionOffsetOf(k)
+    for (const seeder of e < 0 ? [] : [false, true])
+      store.peers6.forEachUnit(store.extensionRecords, webPeerSetOffset(e, seeder), visit)
+    return count
+  }
+
+  /** A browser is stored without its address. */
+  isIn(networks: NetworkSet): boolean {
+    return !this.isBrowser && networks.has(this.isIpv6, this.family.unitInt32s, this.offset)
+  }
+
+  get hasPrivateAddress(): boolean {
+    return (
+      !this.isBrowser && classifyAddress(this.family.unitInt32s, this.offset, this.isIpv6) !== PUBLIC_ADDRESS
+    )
+  }
+
+  /** No client has an account while passkeys are off. */
+  get hasAccount(): boolean {
+    const { family } = this
+    return this.accountKeys.has(
+      this.isBrowser ? family.unitInt32s[this.offset + 3]! : family.identityTagOf(this.unit),
+    )
+  }
+
+  /** Null if the table stores no peer details. */
+  get peerId(): Int32Array | null {
+    const { family, unit, peerIdWords } = this
+    if (this.isBrowser) {
+      const prefix = peerIdPrefixOf(family, unit)
+      const suffix = toBytes(family.unitInt32s).subarray(4 * this.offset, 4 * this.offset + 18)
+      toBytes(peerIdWords).set([prefix, prefix >>> 8, ...suffix])
+    } else if (family.hasDetails) family.copyDetails(unit, peerIdWords, 0, PEER_ID_WORDS)
+    else return null
+    return peerIdWords
+  }
+
+  private get family() {
+    return this.store.peersOf(this.isIpv6)
+  }
+
+  private get offset(): number {
+    return this.unit * this.family.wordsPerUnit
+  }
+}

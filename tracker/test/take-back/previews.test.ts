@@ -1,0 +1,78 @@
+// Tests what `skep ctl` says before a change, and that a hidden swarm is in no list.
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { type TestContext, test } from 'node:test'
+import { ROOT_TOKEN } from '../../admin/control/fixtures/fixture.ts'
+import { SwarmChangeScanner } from '../../admin/listing/changes.ts'
+import { SwarmFilter } from '../../admin/listing/filter.ts'
+import { sortSwarms } from '../../admin/listing/order.ts'
+import { AllSwarmsWatch } from '../../admin/listing/watch.ts'
+import { ctlCommand } from '../../commands/ctl/main.ts'
+import { scrapeAllTorrents } from '../../frontend/http/announce/scrape.ts'
+import { Announcer } from '../../swarm/queries/announce.ts'
+import { createTempDir } from '../fixtures/process.ts'
+import { infoHashOf, startFilledCluster } from './filled-cluster.ts'
+
+const FIRST = infoHashOf(1).toHex()
+
+async function startCtl(t: TestContext) {
+  const { port, site } = await startFilledCluster(t)
+  /** Returns the exit code and the output. */
+  const run = async (line: string): Promise<string> => {
+    let text = ''
+    const write = (part: string): void => void (text += part)
+    const io = { environment: { SKEP_TOKEN: ROOT_TOKEN }, writeStdout: write, writeStderr: write }
+    return `${await ctlCommand([...line.split(' '), `--control-port=${port}`], io)} ${text}`
+  }
+  return { run, store: site.store }
+}
+
+test('a script cannot reject or delete live swarms without --yes, and is told how many', async (t) => {
+  const { run, store } = await startCtl(t)
+  const settings = store.settings
+  for (const [line, expected] of [
+    [`access allow add ${FIRST}`, 'rejects 7 live swarms with 42 peers'],
+    [`access deny add ${FIRST}`, 'rejects 1 live swarm with 6 peers'],
+    ['access networks add 9.0.0.2/31 2001:4860::/32', 'rejects up to 24 peers in 8 live swarms'],
+    ['settings set passkeys=required', 'rejects up to 24 peers'],
+    ['settings set allow-private-ips=off', 'rejects up to 8 peers'],
+    ['settings set allow-clients=-qB', 'rejects up to 40 peers'],
+    ['settings set deny-clients=-qB', 'rejects up to 8 peers'],
+    [`swarms delete ${FIRST}`, 'its completed count and 6 peers'],
+  ] as const)
+    assert.match(await run(line), new RegExp(`^1 .*${expected}.*add --yes`, 's'))
+  assert.deepEqual([store.hasActiveAccessList, store.settings, store.peerCount], [false, settings, 48])
+  assert.match(await run('settings set deny-clients=-XX'), /^0 (?!.*rejects)/s)
+  assert.match(await run('passkeys revoke ada'), /^0 .*deletes the passkey.*revoked/s)
+})
+
+test('a long list is filled while it is off, and previewed in parts', async (t) => {
+  const { run } = await startCtl(t)
+  const file = join(createTempDir(t), 'list')
+  const unknown = Array.from({ length: 33_000 }, (_, i) => String(i).padStart(40, '0'))
+  writeFileSync(file, [...unknown, FIRST].join('\n'))
+  assert.match(await run(`access allow replace ${file}`), /^1 .*rejects 7 live swarms/)
+  assert.match(await run(`access allow replace ${file} --keep-off`), /^0 allow list off: 33,001 entries/)
+  assert.match(await run('access allow on --yes'), /^0 .*rejects 7 live swarms.*allow list active: 33,001/s)
+  assert.match(await run('access allow clear'), /^0 .*deletes 33,001 entries.*allow list off: 0 entries/s)
+})
+
+test('a hidden swarm leaves the full scrape, the list and the watches, and returns', async (t) => {
+  const { run, store } = await startCtl(t)
+  const scanner = new SwarmChangeScanner(store)
+  const watch = new AllSwarmsWatch(store, scanner, new SwarmFilter(''), () => null)
+  const look = () => {
+    scanner.scan()
+    const { swarms, gone } = watch.nextUpdate()!
+    const listed = sortSwarms(store, { order: 'size', reverse: false, filter: '' }).torrentSlots.length
+    const scraped = scrapeAllTorrents(new Announcer(store, 1), store)!.size
+    return { listed, scraped, added: swarms.length, gone: gone.length }
+  }
+  assert.deepEqual(look(), { listed: 9, scraped: 9, added: 9, gone: 0 })
+  await run(`access allow add ${FIRST} --yes`)
+  assert.deepEqual(look(), { listed: 1, scraped: 1, added: 0, gone: 8 })
+  await run('access allow off')
+  assert.deepEqual(look(), { listed: 9, scraped: 9, added: 8, gone: 0 })
+})
