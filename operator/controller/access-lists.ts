@@ -8,7 +8,8 @@ import {
   AllowPrivateIps,
   PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { ControlApiAddress } from '../api/clients.ts'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
+import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
 import type { TorrentPolicy, TrackerClusterSpec } from '../api/types.ts'
 import type { ControlClientFactory } from './members.ts'
 
@@ -50,6 +51,20 @@ const PASSKEY_MODE_ENUM_BY_NAME = {
 } as const
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 
+/** Is told what a change rejects or deletes, before it is made. */
+type ReportConsequences = (message: string, rejectsSwarms: boolean) => Promise<void>
+
+/** Returns a function that records the consequences of a change as an event of `regarding`. */
+export function consequenceRecorder(api: KubernetesApi, regarding: KubeObject): ReportConsequences {
+  return (message, rejectsSwarms) =>
+    api.recordEvent({
+      regarding,
+      type: rejectsSwarms ? 'Warning' : 'Normal',
+      reason: rejectsSwarms ? 'RejectingPeers' : 'ReplacingList',
+      message,
+    })
+}
+
 export function createAccessListClient(clients: ControlClientFactory) {
   return {
     async readList(at: ControlApiAddress, list: AccessListName): Promise<ObservedAccessList> {
@@ -66,21 +81,28 @@ export function createAccessListClient(clients: ControlClientFactory) {
       list: AccessListName,
       hashes: readonly string[],
       expectedRevision: number,
+      report?: ReportConsequences,
     ) {
-      const done = await clients(at).changeAccess(
-        {
-          list: ACCESS_LIST_ENUM_BY_NAME[list],
-          operation: AccessOperation.REPLACE,
-          entries: hashes.map((h) => Uint8Array.fromHex(h)),
-          expectedRevision,
-        },
-        CALL_OPTIONS,
+      const request = {
+        list: ACCESS_LIST_ENUM_BY_NAME[list],
+        operation: AccessOperation.REPLACE,
+        entries: hashes.map((h) => Uint8Array.fromHex(h)),
+        expectedRevision,
+      }
+      const { preview } = await clients(at).changeAccess({ ...request, dryRun: true }, CALL_OPTIONS)
+      const text = describeConsequences(
+        'ChangeAccess',
+        { list: `ACCESS_LIST_${list.toUpperCase()}` },
+        preview,
       )
-      return done.revision
+      if (text.length > 0)
+        await report?.(`replacing the ${list} list. ${text.join(' ')}`, preview!.swarms > 0)
+      return (await clients(at).changeAccess(request, CALL_OPTIONS)).revision
     },
+    /** Deletes the entries of a list and turns it off. */
     async disableList(at: ControlApiAddress, list: AccessListName) {
       await clients(at).changeAccess(
-        { list: ACCESS_LIST_ENUM_BY_NAME[list], operation: AccessOperation.OFF },
+        { list: ACCESS_LIST_ENUM_BY_NAME[list], operation: AccessOperation.CLEAR },
         CALL_OPTIONS,
       )
     },
@@ -92,15 +114,17 @@ export function createAccessListClient(clients: ControlClientFactory) {
         passkeys: enumName(PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
       }
     },
-    async setSettings(at: ControlApiAddress, { allowPrivate, passkeys, ...others }: ManagedSettings) {
-      await clients(at).changeSettings(
-        {
-          ...others,
-          allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],
-          passkeys: passkeys && PASSKEY_MODE_ENUM_BY_NAME[passkeys],
-        },
-        CALL_OPTIONS,
-      )
+    async setSettings(at: ControlApiAddress, settings: ManagedSettings, report?: ReportConsequences) {
+      const { allowPrivate, passkeys, ...others } = settings
+      const request = {
+        ...others,
+        allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],
+        passkeys: passkeys && PASSKEY_MODE_ENUM_BY_NAME[passkeys],
+      }
+      const { preview } = await clients(at).changeSettings({ ...request, dryRun: true }, CALL_OPTIONS)
+      const text = describeConsequences('ChangeSettings', {}, preview)
+      if (text.length > 0) await report?.(`changing ${keysOf(settings).join()}. ${text.join(' ')}`, true)
+      await clients(at).changeSettings(request, CALL_OPTIONS)
     },
   }
 }

@@ -15,7 +15,7 @@ import {
   type TorrentPolicy,
   type TrackerCluster,
 } from '../api/types.ts'
-import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
+import { type AccessListClient, consequenceRecorder, type ObservedAccessList } from './access-lists.ts'
 import { type ReconcileContext, readAgentsToken } from './context.ts'
 import { controlApiAddressesOf, leaderOf } from './observe.ts'
 import { buildDesiredAccessList, olderConflictingPolicy } from './policy-list.ts'
@@ -98,7 +98,13 @@ async function applyPolicyToCluster(
   const current = await lists.readList(leader, list)
   const revision = matchesDesiredList(current, entries)
     ? current.revision
-    : await lists.replaceList(leader, list, entries, current.revision)
+    : await lists.replaceList(
+        leader,
+        list,
+        entries,
+        current.revision,
+        consequenceRecorder(context.api, policy),
+      )
   const seen = await Promise.allSettled(replicas.map((at) => lists.readList(at, list)))
   const applied = seen.filter((s) => s.status === 'fulfilled' && matchesDesiredList(s.value, entries)).length
   const appliedText = `${applied} of ${replicas.length}`

@@ -9,7 +9,7 @@ import { keysOf } from '@skep/wire/objects.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { shardNumberOf } from '../api/labels.ts'
-import type { AccessListClient } from './access-lists.ts'
+import { type AccessListClient, consequenceRecorder } from './access-lists.ts'
 import { clusterState, type ReconcileContext } from './context.ts'
 import { leaderOf } from './observe.ts'
 
@@ -53,7 +53,7 @@ export async function syncSettings(
   )
   const applied: string[] = []
   for (const key of changed)
-    await lists.setSettings(at, { [key]: desired[key] }).then(
+    await lists.setSettings(at, { [key]: desired[key] }, consequenceRecorder(context.api, resource)).then(
       () => applied.push(`${key} is ${desired[key]}`),
       // A cluster rejects a new setting until its upgrade is complete. That must not delay the others.
       async (error: unknown) => {
@@ -93,8 +93,8 @@ async function syncDeniedNetworks(
   const desired = networks.map((text) => Buffer.from(parseNetwork(text) ?? []).toString('hex'))
   const hashes = [...new Set(desired)].filter((entry) => entry !== '').sort()
   const seen = await lists.readList(at, 'Networks')
-  if (seen.hexEntries.join() === hashes.join()) return
-  await lists.replaceList(at, 'Networks', hashes, seen.revision)
+  if (seen.hexEntries.join() === hashes.join() && (seen.isEnabled || hashes.length === 0)) return
+  await lists.replaceList(at, 'Networks', hashes, seen.revision, consequenceRecorder(context.api, regarding))
   const message = `updated the deny list: ${formatCount(hashes.length, 'network')}`
   await context.api.recordEvent({ regarding, type: 'Normal', reason: 'SettingChanged', message })
 }

@@ -2,16 +2,15 @@
 
 import { splitLinks } from '@skep/wire/bittorrent/source-list.ts'
 import { useState } from 'preact/hooks'
-import { ConfirmButton } from '../components/confirm-button.tsx'
 import { AddField } from '../components/forms/fields.tsx'
 import { IconButton } from '../components/icon.tsx'
 import { Search } from '../components/search-field.tsx'
 import { routeToFragment } from '../model/route.ts'
 import { messages } from '../state/preferences.ts'
 import { showToast } from '../state/toast.ts'
-import { Confirmation, Permitted, PollState, RoleHint, usePages, Warning } from './controls.tsx'
+import { Permitted, PollState, RoleHint, usePages, Warning } from './controls.tsx'
 import { Settings } from './settings.tsx'
-import { ACCESS_LISTS, type AccessList, changeAccess, encodeEntry, fetchAccessPage } from './state/access.ts'
+import { ACCESS_LISTS, type AccessList, changeAccess, fetchAccessPage } from './state/access.ts'
 import { reportOutcome } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
 import { usePolled } from './state/poll.ts'
@@ -48,49 +47,38 @@ export function Access({ selected }: { selected: string }) {
 function Entries({ list }: { list: AccessList }) {
   const t = clusterMessages.value
   const [search, setSearch] = useState('')
-  const [unconfirmed, setUnconfirmed] = useState<string[]>()
   const [pageToken, pager] = usePages<number>(0, search)
   const page = usePolled(() => fetchAccessPage(list, search.trim(), pageToken), [search, pageToken])
   if (page.value === undefined) return <PollState {...page} />
   const { active, entries, totalCount = 0, nextPageToken } = page.value
   const add = async (text: string): Promise<void> => {
     const texts = /magnet:/i.test(text) ? splitLinks(text) : text.split(/[\s,]+/)
-    // Report invalid text before asking.
-    for (const each of texts) encodeEntry(list, each)
-    if (list === 'networks' || (list === 'allow' && !active)) return setUnconfirmed(texts)
-    await changeAccess(list, 'ADD', texts)
+    await changeAccess(list, 'ADD', texts, list === 'networks' ? t.confirmations.networks : undefined)
     showToast({ text: t.entryAdded })
   }
   const addNow = (texts: string[]) => reportOutcome(changeAccess(list, 'ADD', texts), t.entryAdded)
   const remove = (entry: string) =>
     reportOutcome(changeAccess(list, 'REMOVE', [entry]), t.entryRemoved, () => addNow([entry]))
+  const toggle = () =>
+    active
+      ? reportOutcome(changeAccess(list, 'OFF'), t.listIsOff)
+      : reportOutcome(changeAccess(list, 'ON', [], t.confirmations[list]), t.listEffects[list])
+  const clear = () => reportOutcome(changeAccess(list, 'CLEAR', [], t.confirmations.clear), t.listIsOff)
   return (
     <>
       <Permitted method="ChangeAccess">
-        <div class="field">
-          <span>
-            {active ? `${t.entries(formatNumber(totalCount))}. ${t.listEffects[list]}` : t.listIsOff}
-          </span>
-          {active && (
-            <ConfirmButton
-              icon="close"
-              name={t.turnOff}
-              question={t.turnOffQuestion}
-              text={t.turnOffText}
-              onConfirm={() => reportOutcome(changeAccess(list, 'OFF'), t.listIsOff)}
-            />
-          )}
+        <p>{`${t.entries(formatNumber(totalCount))}. ${active ? t.listEffects[list] : t.listIsOff}`}</p>
+        <div class="actions" hidden={!active && totalCount === 0}>
+          <button type="button" onClick={toggle}>
+            {active ? t.turnOff : t.confirmations.allow.action}
+          </button>
+          <button type="button" onClick={clear}>
+            {t.confirmations.clear.action}
+          </button>
         </div>
         {list === 'allow' && active && totalCount === 0 && <Warning>{t.allowsNothing}</Warning>}
         <AddField name={list === 'networks' ? t.newNetwork : t.newTorrent} onAdd={add} />
       </Permitted>
-      {unconfirmed && list !== 'deny' && (
-        <Confirmation
-          {...t.confirmations[list]}
-          onConfirm={() => addNow(unconfirmed)}
-          onClose={() => setUnconfirmed(undefined)}
-        />
-      )}
       <search class="toolbar" hidden={totalCount === 0 && search === ''}>
         <Search value={search} onText={setSearch} />
       </search>

@@ -1,12 +1,13 @@
 // Parts that several cluster screens share: warnings, pages of lists, and controls that need a role.
 
+import type { ControlMethod } from '@skep/wire/tracker/consequences.ts'
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { DemoHint } from '../components/demo-hint.tsx'
 import { Dialog } from '../components/dialogs/dialog.tsx'
 import { Icon } from '../components/icon.tsx'
 import { messages } from '../state/preferences.ts'
-import type { Method } from './state/api.ts'
+import { pendingConfirmation } from './state/confirmation.ts'
 import { clusterMessages } from './state/language.ts'
 import { clusterStatus, connection } from './state/watch.ts'
 
@@ -28,17 +29,16 @@ export function NextStep({ children, class: className }: { children: string; cla
   )
 }
 
-type ConfirmationProps = Record<'question' | 'text' | 'action', string> &
-  Record<'onConfirm' | 'onClose', () => void>
-
-/** Asks before a change that can lock clients out. */
-export function Confirmation({ question, text, action, onConfirm, onClose }: ConfirmationProps) {
+/** Shows the question that a change is waiting for, if there is one. */
+export function Confirmation() {
+  if (pendingConfirmation.value === null) return null
+  const { question, text, action, answer } = pendingConfirmation.value
   return (
-    <Dialog title={question} onClose={onClose}>
+    <Dialog key={answer} title={question} onClose={() => answer(false)}>
       <p>{text}</p>
       <form method="dialog" class="actions">
         <button type="submit">{messages.value.cancel}</button>
-        <button type="submit" class="danger" onClick={onConfirm}>
+        <button type="button" class="danger" onClick={() => answer(true)}>
           {action}
         </button>
       </form>
@@ -53,14 +53,14 @@ export function PollState({ value, error }: { value?: unknown; error?: Error }) 
   return value === undefined && <div aria-busy="true" />
 }
 
-function isPermitted(method: Method): boolean {
+function isPermitted(method: ControlMethod): boolean {
   return !clusterStatus.value.deniedMethods?.includes(method)
 }
 
 /**
  * Disables its controls while the web UI has no connection, or if the token's role does not permit `method`.
  */
-export function Permitted({ method, children }: { method: Method; children: ComponentChildren }) {
+export function Permitted({ method, children }: { method: ControlMethod; children: ComponentChildren }) {
   return (
     <fieldset class="permitted" role="none" disabled={connection.value !== 'live' || !isPermitted(method)}>
       {children}
@@ -69,7 +69,7 @@ export function Permitted({ method, children }: { method: Method; children: Comp
 }
 
 /** Says why controls are disabled, if the token's role does not permit `method`. */
-export function RoleHint({ method }: { method: Method }) {
+export function RoleHint({ method }: { method: ControlMethod }) {
   return !isPermitted(method) && <p class="hint">{clusterMessages.value.roleTooLow}</p>
 }
 

@@ -1,6 +1,7 @@
 // A dialog with one passkey's URLs and rules, from which it can be reset or revoked.
 
 import type { PasskeyJson, PasskeyRowJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { ConfirmButton } from '../components/confirm-button.tsx'
 import { Dialog } from '../components/dialogs/dialog.tsx'
@@ -33,7 +34,10 @@ export function PasskeyDialog({ passkey, onClose }: { passkey: PasskeyJson; onCl
   useEffect(() => {
     if (!imported) void report(readSecret())
   }, [])
-  const importRow = (row: PasskeyRowJson) => changeCluster('ImportPasskeys', { rows: [{ name, ...row }] })
+  const importRow = (row: PasskeyRowJson, prompt?: 'confirmed') =>
+    changeCluster('ImportPasskeys', { rows: [{ name, ...row }] }, undefined, prompt)
+  const describe = (method: 'ResetPasskey' | 'RevokePasskey') =>
+    describeConsequences(method, { name }, undefined, t.consequences).join(' ')
   const changeRule = (rule: PasskeyRowJson) =>
     report(
       importRow(rule).then(() => setRules((last) => ({ ...last, ...rule }))),
@@ -41,12 +45,13 @@ export function PasskeyDialog({ passkey, onClose }: { passkey: PasskeyJson; onCl
     )
   const reset = async (): Promise<void> => {
     setSecret('')
-    if (!imported) return await changeCluster('ResetPasskey', { name }).then(readSecret)
-    await importRow({ passkey: replacement, replace: true })
+    if (!imported)
+      return await changeCluster('ResetPasskey', { name }, undefined, 'confirmed').then(readSecret)
+    await importRow({ passkey: replacement, replace: true }, 'confirmed')
     setSecret(replacement)
   }
   const revoke = async (): Promise<void> => {
-    await changeCluster('RevokePasskey', { name })
+    await changeCluster('RevokePasskey', { name }, undefined, 'confirmed')
     showToast({ text: t.passkeyRevoked(name) })
     onClose()
   }
@@ -72,7 +77,7 @@ export function PasskeyDialog({ passkey, onClose }: { passkey: PasskeyJson; onCl
           icon="verify"
           name={t.reset}
           question={t.resetQuestion(name)}
-          text={t.resetText}
+          text={describe('ResetPasskey')}
           onConfirm={() => (!imported || replacement) && report(reset(), t.passkeyReset)}
         >
           {imported && (
@@ -86,7 +91,7 @@ export function PasskeyDialog({ passkey, onClose }: { passkey: PasskeyJson; onCl
           icon="remove"
           name={t.revoke}
           question={t.revokeQuestion(name)}
-          text={t.revokeText}
+          text={describe('RevokePasskey')}
           onConfirm={() => report(revoke())}
         />
         <button type="button" onClick={onClose}>

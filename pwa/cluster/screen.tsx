@@ -8,6 +8,7 @@ import { IS_DEMO } from '../state/demo.ts'
 import { messages } from '../state/preferences.ts'
 import { route } from '../state/store.ts'
 import { Access } from './access.tsx'
+import { Confirmation } from './controls.tsx'
 import { Events } from './events.tsx'
 import { HealthSummary } from './health.tsx'
 import { Overview } from './overview.tsx'
@@ -37,6 +38,15 @@ async function loadDemoPanel() {
 
 export function Cluster() {
   useEffect(startPollingCluster, [])
+  return (
+    <>
+      <CurrentScreen />
+      <Confirmation />
+    </>
+  )
+}
+
+function CurrentScreen() {
   const t = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null

@@ -1,11 +1,10 @@
 // Fields for the cluster's replicated settings. The tracker validates the values.
 
 import type { SettingsJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { useState } from 'preact/hooks'
 import { ChoiceField, ValueField } from '../components/forms/fields.tsx'
 import { Switch } from '../components/switch.tsx'
 import { showToast } from '../state/toast.ts'
-import { Confirmation, Permitted, PollState, RoleHint } from './controls.tsx'
+import { Permitted, PollState, RoleHint } from './controls.tsx'
 import { callClusterApi, changeCluster, reportOutcome } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 import { usePolled } from './state/poll.ts'
@@ -38,7 +37,9 @@ export function Settings({ title, names, hint }: { title: string; names: readonl
   const polled = usePolled(() => callClusterApi('GetSettings'), [])
   const settings = polled.value?.settings
   const change = async (name: Name, value: unknown): Promise<void> => {
-    const response = await changeCluster('ChangeSettings', { [name]: value })
+    const prompt =
+      value === 'PASSKEY_MODE_REQUIRED' ? clusterMessages.value.confirmations.passkeys : undefined
+    const response = await changeCluster('ChangeSettings', { [name]: value }, undefined, prompt)
     // Without the response, a field would show its old value until the next poll.
     polled.setValue(response)
     // A leader of an older release ignores a setting that it does not know.
@@ -63,7 +64,6 @@ type SettingProps = { name: Name; settings: SettingsJson; save: (value: unknown)
 
 function Setting({ name, settings, save }: SettingProps) {
   const t = clusterMessages.value
-  const [isConfirming, setConfirming] = useState(false)
   const label = t.settings[name]
   const choose = (value: unknown) => reportOutcome(save(value), t.settingSaved)
   // A text field shows its own errors.
@@ -88,21 +88,12 @@ function Setting({ name, settings, save }: SettingProps) {
     case 'allowPrivateIps':
     case 'publish':
       return (
-        <>
-          <ChoiceField<string>
-            name={label}
-            value={settings[name]!}
-            choices={t.choices[name]}
-            onChange={(value) => (value === 'PASSKEY_MODE_REQUIRED' ? setConfirming(true) : choose(value))}
-          />
-          {isConfirming && (
-            <Confirmation
-              {...t.confirmations.passkeys}
-              onConfirm={() => choose('PASSKEY_MODE_REQUIRED')}
-              onClose={() => setConfirming(false)}
-            />
-          )}
-        </>
+        <ChoiceField<string>
+          name={label}
+          value={settings[name]!}
+          choices={t.choices[name]}
+          onChange={choose}
+        />
       )
     default:
       return <ValueField kind="count" name={label} value={settings[name] ?? 0} isRequired onChange={enter} />

@@ -2,7 +2,6 @@
 
 import { clientNameOf, formatPeerId } from '@skep/wire/bittorrent/peer-id.ts'
 import { useEffect, useState } from 'preact/hooks'
-import { ConfirmButton } from '../components/confirm-button.tsx'
 import { CopyButton } from '../components/copy-button.tsx'
 import { Icon } from '../components/icon.tsx'
 import { formatBytes, formatDuration } from '../model/format.ts'
@@ -14,7 +13,7 @@ import { Permitted, usePages, Warning } from './controls.tsx'
 import { DataTable } from './data-table.tsx'
 import { HealthSummary } from './health.tsx'
 import { changeAccess, fetchAccessPage } from './state/access.ts'
-import { reportOutcome, type SwarmPeer, watchSwarm } from './state/api.ts'
+import { callClusterApi, changeCluster, reportOutcome, type SwarmPeer, watchSwarm } from './state/api.ts'
 import { clusterMessages } from './state/language.ts'
 import { pollWhileVisible, usePolled } from './state/poll.ts'
 import { clusterStatus, connection, updatedAtMs } from './state/watch.ts'
@@ -54,7 +53,7 @@ export function Swarm({ infoHash }: { infoHash: string }) {
       <p class="details" role="status" aria-busy={isLoading}>
         {isLoading ? messages.value.connecting : named ? <SwarmFacts swarm={named} /> : seen && t.noSwarm}
       </p>
-      <Actions infoHash={infoHash} swarm={swarm} />
+      <Actions infoHash={infoHash} />
       {peers.length > 0 && <Peers peers={peers} receivedAtMs={seen!.receivedAtMs!} />}
       {peers.some(({ seeder, passkeyName }) => !seeder && !passkeyName) && (
         <p class="hint">{t.amountsAreFromEvents}</p>
@@ -64,37 +63,42 @@ export function Swarm({ infoHash }: { infoHash: string }) {
   )
 }
 
-function Actions({ infoHash, swarm }: { infoHash: string; swarm: ListedSwarm | null }) {
+function Actions({ infoHash }: { infoHash: string }) {
   const t = clusterMessages.value
   const { value: denied } = usePolled(() => fetchAccessPage('deny', infoHash), [infoHash])
   const isBlocked = denied?.active && denied.entries.includes(infoHash)
-  const change = (operation: 'ADD' | 'REMOVE', outcome: string): void => {
-    // A hybrid torrent has two swarms.
+  // A hybrid torrent has two swarms.
+  const findHashes = async (): Promise<string[]> => {
     const ofAgent = allTorrents()
       .map(swarmHashesOf)
       .find((hashes) => hashes.includes(infoHash))
-    const registered = swarm?.hybridInfoHashV1 ? [base64ToHex(swarm.hybridInfoHashV1)] : []
-    reportOutcome(changeAccess('deny', operation, ofAgent ?? [infoHash, ...registered]), outcome)
+    if (ofAgent) return [...ofAgent]
+    const { hybridInfoHashV1 } = await callClusterApi('LocateTorrent', { infoHash: hexToBase64(infoHash) })
+    return hybridInfoHashV1 ? [infoHash, base64ToHex(hybridInfoHashV1)] : [infoHash]
   }
+  const toggle = async () =>
+    isBlocked
+      ? changeAccess('deny', 'REMOVE', await findHashes())
+      : changeAccess('deny', 'ON', await findHashes(), t.confirmations.block)
+  const deleteSwarm = () =>
+    changeCluster('DeleteSwarm', { infoHash: hexToBase64(infoHash) }, undefined, t.confirmations.deleteSwarm)
   return (
     <>
       {isBlocked && <Warning>{t.isBlocked}</Warning>}
       <div class="actions">
         <CopyButton text={infoHash} name={t.copyInfoHash} />
         <Permitted method="ChangeAccess">
-          {isBlocked ? (
-            <button type="button" onClick={() => change('REMOVE', t.entryRemoved)}>
-              {t.unblock}
-            </button>
-          ) : (
-            <ConfirmButton
-              icon="close"
-              name={t.block}
-              question={t.blockQuestion}
-              text={t.blockText}
-              onConfirm={() => change('ADD', t.entryAdded)}
-            />
-          )}
+          <button
+            type="button"
+            onClick={() => reportOutcome(toggle(), isBlocked ? t.entryRemoved : t.entryAdded)}
+          >
+            {isBlocked ? t.unblock : t.confirmations.block.action}
+          </button>
+        </Permitted>
+        <Permitted method="DeleteSwarm">
+          <button type="button" onClick={() => reportOutcome(deleteSwarm(), t.swarmDeleted)}>
+            {t.confirmations.deleteSwarm.action}
+          </button>
         </Permitted>
       </div>
     </>

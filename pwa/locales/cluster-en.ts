@@ -1,5 +1,6 @@
 // English messages of the cluster screens, which load together with those screens.
 
+import { CONSEQUENCE_MESSAGES } from '@skep/wire/tracker/consequences.ts'
 import { HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
 
 export const clusterEn = {
@@ -162,7 +163,6 @@ export const clusterEn = {
   lifetimeOf: (days: number) => (days === 0 ? 'Unlimited' : days === 1 ? '1 day' : `${days} days`),
   passkeyRevoked: (name: string) => `Passkey of ${name} revoked`,
   revokeQuestion: (name: string) => `Revoke the passkey of ${name}?`,
-  revokeText: 'Clients can no longer announce with it. This cannot be undone.',
   neverUsed: 'never used',
   expires: (date: string) => `expires ${date}`,
   revoke: 'Revoke',
@@ -251,7 +251,22 @@ export const clusterEn = {
     },
     publish: { PUBLISHERS_ANYONE: 'Anyone', PUBLISHERS_TOKEN: 'Token holders', PUBLISHERS_NOBODY: 'No one' },
   },
+  consequences: CONSEQUENCE_MESSAGES,
+  changeCanceled: 'Nothing was changed.',
   confirmations: {
+    change: { question: 'Apply this change?', action: 'Apply' },
+    clear: { question: 'Clear the list and turn it off?', action: 'Clear' },
+    deleteSwarm: {
+      question: 'Delete this swarm?',
+      text: 'Its clients can announce again, unless it is blocked.',
+      action: 'Delete',
+    },
+    block: {
+      question: 'Block this torrent?',
+      text: 'You can unblock it here or under Access.',
+      action: 'Block',
+    },
+    deny: { question: 'Turn the list on?', action: 'Turn on' },
     passkeys: {
       question: 'Require passkeys?',
       text: 'The tracker then rejects every client without a passkey or a client key.',
@@ -281,7 +296,6 @@ export const clusterEn = {
   onlyFor: (infoHash: string) => `only for ${infoHash}`,
   importedText: 'An imported passkey is stored as a hash, so its URLs cannot be shown.',
   resetQuestion: (name: string) => `Reset the passkey of ${name}?`,
-  resetText: 'The old URLs stop working. The user keeps the totals and rules.',
   replacement: 'Replacement passkey',
   passkeyReset: 'Passkey reset. Give the user the new URLs.',
   access: 'Access',
@@ -295,11 +309,7 @@ export const clusterEn = {
     allow: 'All other torrents are rejected.',
     networks: 'Their traffic is dropped.',
   },
-  listIsOff: 'The list is off. Its first entry turns it on.',
   allowsNothing: 'The list is on and empty, so every torrent is rejected.',
-  turnOff: 'Clear',
-  turnOffQuestion: 'Clear the list and turn it off?',
-  turnOffText: 'All its entries are deleted. This cannot be undone.',
   newTorrent: 'Info-hashes or magnet links',
   newNetwork: 'Addresses or networks, such as 192.0.2.0/24',
   invalidInfoHash: (text: string) => `"${text}" is not an info-hash or a valid magnet link.`,
@@ -308,11 +318,11 @@ export const clusterEn = {
   entryRemoved: 'Removed from the list',
   swarmSearch: 'Name, hash or magnet',
   copyInfoHash: 'Copy info-hash',
-  block: 'Block',
+  listIsOff: 'The list is off.',
+  turnOff: 'Turn off',
+  swarmDeleted: 'Swarm deleted',
   unblock: 'Unblock',
-  blockQuestion: 'Block this torrent?',
-  blockText: 'The tracker rejects its announces until you unblock it, here or under Access.',
-  isBlocked: 'This torrent is blocked.',
+  isBlocked: 'This torrent is blocked. Its swarm is hidden.',
   events: 'Events',
   replica: 'Replica',
   seenBy: (name: string) => `Seen by ${name}`,

@@ -213,7 +213,6 @@ export const clusterEs: ClusterMessages = {
   lifetimeOf: (days) => (days === 0 ? 'Sin límite' : days === 1 ? '1 día' : `${days} días`),
   passkeyRevoked: (name) => `Passkey de ${name} revocada`,
   revokeQuestion: (name) => `¿Revocar la passkey de ${name}?`,
-  revokeText: 'Los clientes ya no podrán anunciarse con ella. No se puede deshacer.',
   neverUsed: 'sin usar',
   expires: (date) => `caduca el ${date}`,
   revoke: 'Revocar',
@@ -305,7 +304,47 @@ export const clusterEs: ClusterMessages = {
       PUBLISHERS_NOBODY: 'Nadie',
     },
   },
+  consequences: {
+    losses: {
+      entries: ({ deletedEntries }) =>
+        `Esto elimina ${countOf(deletedEntries, 'entrada', 'entradas')} de la lista.`,
+      swarm: ({ peers }) =>
+        `Esto elimina el nombre del enjambre, su recuento de descargas y ${countOf(peers, 'par', 'pares')}.`,
+      allSwarms: () => 'Esto elimina los pares, nombres y recuentos de descargas que no estén en la copia.',
+      passkey: () => 'Esto elimina la passkey con sus totales, reglas y pares.',
+      secret: () => 'Esto elimina las URL anteriores y los pares del usuario. Conserva sus totales y reglas.',
+      peersOutsideRules: () =>
+        'Esto elimina los pares que incumplan las reglas nuevas, hasta que puedan volver a anunciarse.',
+      signingKey: () =>
+        'Esto elimina la clave de firma anterior y anula las URL previas a la última rotación.',
+      clientKey: () => 'Esto elimina la clave de cliente con sus totales y pares.',
+      token: () => 'Esto elimina el token y cierra sus conexiones.',
+      member: () => 'Esto elimina al miembro. La réplica solo podrá volver con un directorio de datos vacío.',
+      replicaData: () => 'Esto elimina el registro y las instantáneas de la réplica.',
+      shardData: () => 'Esto elimina los enjambres de estos shards y su parte de los totales y del feed.',
+    },
+    rejectsSwarms: ({ swarms, peers }) =>
+      `Esto rechaza ${countOf(swarms, 'enjambre activo', 'enjambres activos')} con ${countOf(peers, 'par', 'pares')}. ` +
+      'Los enjambres rechazados se ocultan y sus pares caducan como siempre.',
+    rejectsPeers: ({ swarms, peers }) =>
+      `Esto rechaza hasta ${countOf(peers, 'par', 'pares')} en ${countOf(swarms, 'enjambre activo', 'enjambres activos')}.`,
+    incomplete: 'No se contaron todos los shards, así que puede afectar a más enjambres.',
+  },
+  changeCanceled: 'No se cambió nada.',
   confirmations: {
+    change: { question: '¿Aplicar este cambio?', action: 'Aplicar' },
+    clear: { question: '¿Vaciar y desactivar la lista?', action: 'Vaciar' },
+    deleteSwarm: {
+      question: '¿Eliminar este enjambre?',
+      text: 'Sus clientes podrán volver a anunciarse, salvo que esté bloqueado.',
+      action: 'Eliminar',
+    },
+    block: {
+      question: '¿Bloquear este torrent?',
+      text: 'Puedes desbloquearlo aquí o en Acceso.',
+      action: 'Bloquear',
+    },
+    deny: { question: '¿Activar la lista?', action: 'Activar' },
     passkeys: {
       question: '¿Exigir passkeys?',
       text: 'El tracker rechazará a todo cliente sin passkey ni clave de cliente.',
@@ -335,7 +374,6 @@ export const clusterEs: ClusterMessages = {
   onlyFor: (infoHash) => `solo para ${infoHash}`,
   importedText: 'Una passkey importada se guarda como hash, así que no se pueden mostrar sus URL.',
   resetQuestion: (name) => `¿Restablecer la passkey de ${name}?`,
-  resetText: 'Las URL anteriores dejan de funcionar. El usuario conserva sus totales y reglas.',
   replacement: 'Passkey nueva',
   passkeyReset: 'Passkey restablecida. Da al usuario las URL nuevas.',
   access: 'Acceso',
@@ -349,11 +387,7 @@ export const clusterEs: ClusterMessages = {
     allow: 'Los demás torrents se rechazan.',
     networks: 'Su tráfico se descarta.',
   },
-  listIsOff: 'La lista está desactivada. Su primera entrada la activa.',
   allowsNothing: 'La lista está activa y vacía, así que se rechazan todos los torrents.',
-  turnOff: 'Vaciar',
-  turnOffQuestion: '¿Vaciar y desactivar la lista?',
-  turnOffText: 'Se eliminan todas sus entradas. No se puede deshacer.',
   newTorrent: 'Info-hashes o enlaces magnet',
   newNetwork: 'Direcciones o redes, como 192.0.2.0/24',
   invalidInfoHash: (text) => `«${text}» no es un info-hash ni un enlace magnet válido.`,
@@ -362,11 +396,11 @@ export const clusterEs: ClusterMessages = {
   entryRemoved: 'Quitado de la lista',
   swarmSearch: 'Nombre, hash o magnet',
   copyInfoHash: 'Copiar info-hash',
-  block: 'Bloquear',
+  listIsOff: 'La lista está desactivada.',
+  turnOff: 'Desactivar',
+  swarmDeleted: 'Enjambre eliminado',
   unblock: 'Desbloquear',
-  blockQuestion: '¿Bloquear este torrent?',
-  blockText: 'El tracker rechazará sus anuncios hasta que lo desbloquees, aquí o en Acceso.',
-  isBlocked: 'Este torrent está bloqueado.',
+  isBlocked: 'Este torrent está bloqueado. Su enjambre está oculto.',
   events: 'Eventos',
   replica: 'Réplica',
   seenBy: (name) => `Vistos por ${name}`,
@@ -401,4 +435,8 @@ export const clusterEs: ClusterMessages = {
     fault: 'Fallo',
     audit: 'Auditoría',
   },
+}
+
+function countOf(count: number, one: string, many: string): string {
+  return `${count.toLocaleString('es')} ${count === 1 ? one : many}`
 }

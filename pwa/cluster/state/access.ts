@@ -4,6 +4,7 @@ import { readInfoHashes } from '@skep/wire/bittorrent/info-hash.ts'
 import { formatNetwork, parseNetwork } from '@skep/wire/net/network.ts'
 import { base64ToHex, hexToBase64 } from '../../model/swarms.ts'
 import { callClusterApi, changeCluster } from './api.ts'
+import type { Prompt } from './confirmation.ts'
 import { clusterMessages } from './language.ts'
 
 export const ACCESS_LISTS = ['deny', 'allow', 'networks'] as const
@@ -31,18 +32,19 @@ export async function fetchAccessPage(list: AccessList, search: string, pageToke
   return { ...pages[0], entries: pages.flatMap(({ entries = [] }) => entries.map(base64ToHex)) }
 }
 
-/** Rejects without a change if one of `texts` is not a valid entry. */
+/**
+ * Rejects without a change if one of `texts` is not a valid entry. Adding never turns the allow list on.
+ */
 export async function changeAccess(
   list: AccessList,
-  operation: 'ADD' | 'REMOVE' | 'OFF',
+  operation: 'ADD' | 'REMOVE' | 'ON' | 'OFF' | 'CLEAR',
   texts: readonly string[] = [],
+  prompt?: Prompt,
 ) {
   const entries = texts.flatMap((text) => encodeEntry(list, text))
-  await changeCluster('ChangeAccess', {
-    list: enumOf(list),
-    operation: `ACCESS_OPERATION_${operation}`,
-    entries,
-  })
+  const keepOff = list === 'allow' && operation === 'ADD'
+  const request = { list: enumOf(list), operation: `ACCESS_OPERATION_${operation}`, entries, keepOff }
+  await changeCluster('ChangeAccess', request, undefined, prompt)
 }
 
 /** Returns the entries in base64, of which a hybrid torrent's link has two. Throws if the text is invalid. */

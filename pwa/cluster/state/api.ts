@@ -3,18 +3,20 @@
 
 import type { MessageJsonType } from '@bufbuild/protobuf'
 import { signal as createSignal } from '@preact/signals'
-import type { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { ChangePreviewJson, Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type {
   ListSwarmsResponseJson,
   SwarmPeerJson,
   WatchSwarmsResponseJson,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { type ControlMethod, describeConsequences, hasPreview } from '@skep/wire/tracker/consequences.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/elections.ts'
 import type { ListedSwarm, WithZeroValues } from '../../model/swarms.ts'
 import { currentPairedAgent } from '../../state/paired-agent.ts'
 import { agentUrl } from '../../state/store.ts'
 import { showToast } from '../../state/toast.ts'
+import { askForConfirmation, type Prompt } from './confirmation.ts'
 import { clusterMessages } from './language.ts'
 import { changeCount } from './poll.ts'
 import { admitCall, recordCookiesNeeded, recordResponse, recordTimeout, sendsCookies } from './silence.ts'
@@ -30,7 +32,6 @@ const LIST_SWARMS_PATH = '/skep.tracker.v1.Tracker/ListSwarms'
 const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
 
 type Methods = typeof Cluster.method
-export type Method = Capitalize<keyof Methods>
 
 /** The code of a call to which the web UI's own server has not responded. */
 export const NO_RESPONSE = 'no_response'
@@ -92,7 +93,7 @@ async function postRequest(
  * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
  * `CallError`, or with the error from reading the response.
  */
-export function callClusterApi<M extends Method>(
+export function callClusterApi<M extends ControlMethod>(
   method: M,
   request: object = {},
   member = defaultMember.peek(),
@@ -112,9 +113,18 @@ export async function postJson<T>(
   return await (await postRequest(path, 'application/json', JSON.stringify(request), member, signal)).json()
 }
 
-/** Like `callClusterApi`, for a call that changes something. It then refreshes what the web UI shows. */
-export async function changeCluster<M extends Method>(method: M, request: object, member?: string) {
+/**
+ * Like `callClusterApi`, for a call that changes something. If the call rejects or deletes something, it
+ * first asks with `prompt`, unless the caller has done that. It then refreshes what the web UI shows.
+ */
+export async function changeCluster<M extends ControlMethod>(
+  method: M,
+  request: object,
+  member?: string,
+  prompt: Prompt | 'confirmed' = clusterMessages.value.confirmations.change,
+) {
   try {
+    if (prompt !== 'confirmed') await confirmChange(method, request, prompt)
     return await callClusterApi(method, request, member, CHANGE_TIMEOUT_MS)
   } catch (error) {
     throw (error as CallError).code === NO_RESPONSE
@@ -123,6 +133,17 @@ export async function changeCluster<M extends Method>(method: M, request: object
   } finally {
     changeCount.value++
   }
+}
+
+async function confirmChange(method: ControlMethod, request: object, prompt: Prompt): Promise<void> {
+  const t = clusterMessages.value
+  const { preview }: { preview?: ChangePreviewJson } = hasPreview(method)
+    ? await callClusterApi(method, { ...request, dryRun: true }, undefined, CHANGE_TIMEOUT_MS)
+    : {}
+  const text = [...describeConsequences(method, request, preview, t.consequences), prompt.text]
+    .join(' ')
+    .trim()
+  if (text !== '' && !(await askForConfirmation({ ...prompt, text }))) throw new Error(t.changeCanceled)
 }
 
 /** Shows `text` when the promise resolves, or the error message when it rejects. */
