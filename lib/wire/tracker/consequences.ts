@@ -116,7 +116,7 @@ export function hasPreview(
 }
 
 /** Returns what a call deletes. `request` is in its JSON form, and `preview` is from its dry run. */
-export function lossesOf(method: ControlMethod, request: object, preview?: ChangePreviewJson): Loss[] {
+function lossesOf(method: ControlMethod, request: object, preview?: ChangePreviewJson): Loss[] {
   const conditions = LOSSES_BY_METHOD[method] as Record<Loss, (request: object, counts: Counts) => boolean>
   return keysOf(conditions).filter((loss) => conditions[loss](request, countsOf(preview)))
 }

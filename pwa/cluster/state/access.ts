@@ -48,7 +48,7 @@ export async function changeAccess(
 }
 
 /** Returns the entries in base64, of which a hybrid torrent's link has two. Throws if the text is invalid. */
-export function encodeEntry(list: AccessList, text: string): string[] {
+function encodeEntry(list: AccessList, text: string): string[] {
   if (list === 'networks') {
     const network = parseNetwork(text)
     if (network === null) throw new Error(clusterMessages.value.invalidNetwork(text))

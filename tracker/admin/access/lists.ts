@@ -156,7 +156,7 @@ async function commitList(
   if (changed.kind !== 'done') throw new Error(changed.reason)
 }
 
-/** Replaces a list with its file's entries. Nobody can confirm that, so its consequences are logged. */
+/** Replaces a list with its file's entries. No user can confirm that, so its consequences are logged. */
 async function replaceList(
   changes: ClusterStateEditor,
   { path, listId, flagName }: ListFile,
