@@ -67,7 +67,7 @@ function connect(): Client {
     from: { v6: false, words: Int32Array.of(0x01010101, 0, 0, 0) },
     isClosed: false,
     credential: new PresentedCredential(),
-    announcedPeers: new Set(),
+    announcedPeers: new Map(),
     send: () => true,
   }
 }

@@ -13,9 +13,7 @@ import {
   areWordsEqual,
   copyWords,
   defineRecord,
-  type EditableViewOf,
   toBytes,
-  wordsOf,
 } from '../../swarm/records/record.ts'
 import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 
@@ -59,9 +57,10 @@ class TableCounter {
   readonly table
   private readonly counter
 
-  constructor(table: EditableViewOf<typeof TALKERS>['networks']) {
-    this.table = table
-    this.counter = COUNTER.over(wordsOf(table).subarray(TABLE.offsets.counters))
+  constructor(talkers: Int32Array, offset: number) {
+    const tableWords = talkers.subarray(offset, offset + TABLE.wordCount)
+    this.table = TABLE.over(tableWords)
+    this.counter = COUNTER.over(tableWords.subarray(TABLE.offsets.counters))
   }
 
   /** Counts `weight` requests for the key at words[at]. */
@@ -113,8 +112,8 @@ export class TopTalkersSampler {
 
   constructor(buffer: SharedArrayBuffer) {
     this.talkers = TALKERS.over(new Int32Array(buffer))
-    this.networks = new TableCounter(this.talkers.networks)
-    this.torrents = new TableCounter(this.talkers.torrents)
+    this.networks = new TableCounter(new Int32Array(buffer), TALKERS.offsets.networks)
+    this.torrents = new TableCounter(new Int32Array(buffer), TALKERS.offsets.torrents)
   }
 
   /** Halves the counts and adjusts the sampling rate when due. Call at least once per second. */

@@ -126,6 +126,11 @@ export function addressKeyOf({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>)
   return v6 ? `${words[0]}:${words[1]}` : words[0]!
 }
 
+/** The same for an IPv4 /24 or an IPv6 /48. In a word in network order, the first bytes are the low bits. */
+export function networkKeyOf({ v6, words }: Pick<ClientAddress, 'v6' | 'words'>): AddressKey {
+  return v6 ? `${words[0]}:${words[1]! & 0xffff}` : words[0]! & 0xffffff
+}
+
 /**
  * True if a connection may keep `ownBytes` buffered. While all connections together exceed `maxTotalBytes`,
  * only those above an equal share of it are closed, so that one client cannot get the others disconnected.

@@ -3,7 +3,7 @@
 // the same rule for small pools, but visits every slot for each eviction.
 
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
-import { type AddressKey, addressKeyOf } from './scheduling.ts'
+import { type AddressKey, addressKeyOf, networkKeyOf } from './scheduling.ts'
 
 type Holder = { readonly client: ClientAddress }
 
@@ -113,9 +113,4 @@ class CountedGroups<Group extends { count: number }> {
     if (count > 0) groupsByCount.getOrInsertComputed(count, () => new Set()).add(group)
     if (count > this.largestCount || !groupsByCount.has(this.largestCount)) this.largestCount = count
   }
-}
-
-/** In a word in network order, the first bytes of the address are the low bits. */
-function networkKeyOf({ v6, words }: ClientAddress): AddressKey {
-  return v6 ? `${words[0]}:${words[1]! & 0xffff}` : words[0]! & 0xffffff
 }

@@ -93,7 +93,7 @@ class RemoteClient implements Client {
   isClosed = false
   readonly from: Client['from']
   readonly credential = new PresentedCredential()
-  readonly announcedPeers = new Set<WebPeer>()
+  readonly announcedPeers: Client['announcedPeers'] = new Map()
   readonly channel: Channel
   /** This replica's clock minus that of the client's replica, in milliseconds modulo 2^32. */
   private clockOffsetMs: number

@@ -17,7 +17,7 @@ import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { MEMBER_ID } from '../http/fixtures/local-replica.ts'
 import { createWebCounts } from './connection/counters.ts'
-import { FakeClient, Fixture, INFO_HASH, type Message, offers } from './fixtures/tracker.ts'
+import { answerTo, FakeClient, Fixture, INFO_HASH, type Message, offers } from './fixtures/tracker.ts'
 import { MAX_PEERS_PER_REPLICA } from './peers/registry.ts'
 import { ShardProxy } from './shard-proxy.ts'
 
@@ -123,14 +123,19 @@ test('a restarted replica without clients stops the offers for the sockets of it
   assert.equal(w.tracker.pendingChanges.usedSlotCount, 0, 'one change is enough')
 })
 
-test('rejects a denied torrent and removes its connected peers', (t) => {
+test('hides the browsers of a denied torrent and relays nothing for them, until it is allowed again', (t) => {
   const w = new Fixture(t)
-  const ann = new FakeClient()
+  const [ann, bob] = [new FakeClient(), new FakeClient()]
   w.announce(ann, 'ann')
+  w.announce(bob, 'bob', offers('1'))
+  const [offer] = ann.takeReceived()
   w.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, Buffer.from(INFO_HASH)))
-  assert.equal(w.announce(ann, 'ann')[0]!['failure reason'], 'unregistered torrent')
-  w.advanceSeconds(5)
-  assert.deepEqual([w.swarmCounts, ann.announcedPeers.size, w.counts.restored], [[0, 0], 0, 0])
+  assert.equal(w.announce(ann, 'ann', offers('2'))[0]!['failure reason'], 'unregistered torrent')
+  w.announce(ann, 'ann', answerTo(offer!))
+  w.advanceSeconds(30)
+  assert.deepEqual([w.swarmCounts, bob.received, w.counts.restored], [[0, 0], [], 0])
+  w.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'remove', 0, Buffer.from(INFO_HASH)))
+  assert.deepEqual(w.swarmCounts, [0, 2])
 })
 
 test('fails an announce whose commit is rejected or uncertain, and queues only `maxAwaitingLeader` requests without a leader', (t) => {
@@ -359,9 +364,13 @@ test('accounts traffic to a passkey, lowers its peer count when the socket close
   w.advanceSeconds(60)
   w.announce(ann, 'ann', { downloaded: 1000, uploaded: 70 })
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])
+  const impostor = client()
+  w.announce(impostor, 'ann', { downloaded: 1000, uploaded: 70 })
+  w.registry.register(INFO_HASH + 'ann'.padEnd(20, '-'), impostor, { seeder: false, downloadedBytes: 1e9, uploadedBytes: 0 }, w.nowMs)
+  w.tracker.onClientClosed(impostor)
   w.tracker.onClientClosed(ann)
   w.advanceSeconds(1)
-  assert.equal(ada().peers, 0)
+  assert.deepEqual([ada().downloadedBytes, ada().peers], [1000, 0], "another connection's totals do not count")
   w.announce(bob, 'bob', { event: 'started' })
   w.advanceSeconds(60)
   const { admission } = w.tracker.pipeline

@@ -1,5 +1,5 @@
 // The WebTorrent tracker protocol: decodes announces and scrapes, passes them to the announce pipeline, and
-// encodes the outcomes. signals/ routes the offers and answers, and peers/ keeps the table up to date. This
+// encodes the outcomes. signals/ routes the offers and answers, and upkeep.ts keeps the table up to date. This
 // module has no sockets or timers; the front end calls `respondAfterCommits` and `runPeriodicChecks`.
 
 import {
@@ -18,25 +18,26 @@ import { AnnouncePipeline, type PipelineOptions } from '../../announce/pipeline.
 import type { SwarmCounts } from '../../shard/forward/client.ts'
 import { MAX_OFFER_RECIPIENTS, WebAnnouncer } from '../../swarm/queries/web-announce.ts'
 import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
+import { isTorrentAllowed } from '../../swarm/table/access.ts'
 import { CHANGE, COMPLETED_EVENT_FLAG, isLeave, STARTED_EVENT_FLAG } from '../../swarm/table/change.ts'
 import { DeniedNetworks } from '../../swarm/table/networks.ts'
 import { APPLIED, type ChangeCommitResult } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WordRing } from '../../threads/ring.ts'
-import { addressKeyOf } from '../http/scheduling.ts'
+import { networkKeyOf } from '../http/scheduling.ts'
 import type { WebCounts } from './connection/counters.ts'
 import { WebChangeRecord } from './peers/change-record.ts'
 import { ShortIntervalBudget, wantedIntervalSeconds } from './peers/intervals.ts'
 import {
   announcedStateOf,
   type Client,
-  hasPasskey,
+  earnsCredit,
   MAX_PEERS_PER_REPLICA,
   type PeerRegistry,
   type WebPeer,
 } from './peers/registry.ts'
-import { type OutdatedPeer, PeerUpkeep } from './peers/upkeep.ts'
+import { type OutdatedPeer, PeerUpkeep } from './upkeep.ts'
 import { keyOf, type ShardProxy } from './shard-proxy.ts'
 import {
   type Announce,
@@ -254,14 +255,15 @@ export class WebTracker {
   /** Returns like `announce`. */
   private scrapeOrAnswer(client: Client, request: Exclude<WebRequest, Announce>): PipelineResult | null {
     const { pipeline, announcer } = this
-    const { shardProxy } = this.options
+    const { shardProxy, store, counts } = this.options
     const infoHashes = request.kind === 'scrape' ? request.infoHashes : [request.infoHash]
     const words = wordsOfInfoHashes(infoHashes)
     const result = pipeline.admit(this.record.request, words, 0, infoHashes.length)
     if (result !== outcomes.ADMITTED) return result
     if (request.kind === 'answer') {
       if (!pipeline.hasLease || !pipeline.routes.servesInfoHash(words, 0)) return outcomes.FORWARD
-      this.forwardAnswer(client, request)
+      if (store.hasActiveAccessList && !isTorrentAllowed(store, words, 0)) counts.answersUndelivered++
+      else this.forwardAnswer(client, request)
     } else if (shardProxy !== undefined && pipeline.routes.isSharded)
       void shardProxy
         .scrape(client, words, pipeline.credentialNumber)
@@ -313,7 +315,8 @@ export class WebTracker {
     else {
       const peer = isQueuedLeave ? undefined : registry.get(keyOf(request))
       const isStopped = request.event === 'stopped'
-      const departs = isStopped || !outcomes.isTemporaryFailure(outcome)
+      // The peers of a rejected torrent are only hidden, in case it is allowed again.
+      const departs = isStopped || !(outcomes.isTemporaryFailure(outcome) || outcome === outcomes.DENIED_TORRENT)
       if (departs && peer !== undefined && registry.unregister(peer, client)) {
         // A browser does not repeat its leave, so the removal carries its final transfer totals.
         if (isStopped) peer.announcedState = announcedStateOf(request)
@@ -381,20 +384,17 @@ export class WebTracker {
   /** Chooses and records the interval of a peer whose swarm `announcer` has just read, in seconds. */
   private grantInterval(client: Client, peer: WebPeer): number {
     const { browserCount } = this.announcer
-    const { activity, announcedState } = peer
+    const { activity } = peer
+    // Another connection may be an impostor's, which must not make the first one late.
+    if (peer.connections[0] !== client) return activity.intervalMs / 1000
     const wanted = Math.max(
       wantedIntervalSeconds(browserCount, peer.wasAlone ? activity.intervalMs / 1000 : 0),
       this.options.servingState.minIntervalSeconds,
     )
-    // Each report of new bytes with a passkey needs a commit, and uses that passkey's share of the feed.
-    const isAccounted =
-      this.pipeline.checksCredentials &&
-      hasPasskey(client) &&
-      announcedState.downloadedBytes + announcedState.uploadedBytes > 0
     const normal = this.pipeline.intervalSeconds
-    const seconds = isAccounted
+    const seconds = earnsCredit(peer)
       ? normal
-      : this.shortIntervals.grant(addressKeyOf(client.from), wanted, normal, this.nowMs)
+      : this.shortIntervals.grant(networkKeyOf(client.from), wanted, normal, this.nowMs)
     peer.wasAlone = browserCount === 1
     activity.intervalMs = 1000 * seconds
     this.upkeep.onActivity(peer, this.nowMs)
@@ -415,7 +415,7 @@ export class WebTracker {
 
   onClientClosed(client: Client): void {
     this.options.shardProxy?.onClientClosed(client)
-    for (const peer of [...client.announcedPeers])
+    for (const peer of [...client.announcedPeers.keys()])
       if (this.options.registry.unregister(peer, client)) this.upkeep.markOutdated(peer)
   }
 

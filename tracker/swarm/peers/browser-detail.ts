@@ -58,6 +58,10 @@ export function isLateBrowser(detail: number): boolean {
   return (detail & LATE_FLAG) !== 0
 }
 
+export function networkHashOf(detail: number): number {
+  return detail >>> (31 - Math.clz32(NETWORK_BIT))
+}
+
 export function isSameNetwork(a: number, b: number): boolean {
   return ((a ^ b) & -NETWORK_BIT) === 0
 }

@@ -49,6 +49,8 @@ const RULES_BY_SETTING: {
   hideOwnPeers: null,
   allowClients: (list) => clientRuleOf(list, false),
   denyClients: (list) => clientRuleOf(list, true),
+  // The table does not have the origin of a browser, so each one counts as rejected.
+  allowOrigins: (list) => (peer) => !!list && peer.isBrowser && null,
 }
 
 /** True if a change of these settings can reject announces. */
@@ -123,7 +125,7 @@ function clientRuleOf(list: string | undefined, rejectsListed: boolean): PeerRul
 class StoredPeer {
   private readonly store: Store
   private isIpv6 = false
-  private isBrowser = false
+  isBrowser = false
   private unit = 0
   private readonly peerIdWords = new Int32Array(PEER_ID_WORDS)
   /** The identity tags of the clients with a passkey, and a word of the keys of such browsers. */

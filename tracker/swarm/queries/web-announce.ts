@@ -79,7 +79,7 @@ export class WebAnnouncer extends Announcer {
   recipients: OfferRecipient[] = []
   /** The number of browsers in the swarm of the last announce, with its client and without late ones. */
   browserCount = 1
-  private readonly order = new RecipientOrder()
+  private readonly order: RecipientOrder
   private readonly selectedPeerSlots = new Int32Array(MAX_CANDIDATES)
   private readonly peerIdSuffixes = new Uint16Array(MAX_CANDIDATES * IPV6_ENDPOINT_UINT16S)
   private readonly peerIdSuffixBytes = Buffer.from(this.peerIdSuffixes.buffer)
@@ -90,6 +90,7 @@ export class WebAnnouncer extends Announcer {
   constructor(store: Store, seed: number, self: { readonly id: number; readonly incarnation: number }) {
     super(store, seed)
     this.localMember = self
+    this.order = new RecipientOrder(this.selector)
     this.selector.selectsBrowsers = true
   }
 
@@ -231,7 +232,7 @@ export class WebAnnouncer extends Announcer {
     for (let i = 0; i < w.selectedSlotCount; i++)
       order.add(i, peers6.detailOf(unitOfHandle(selectedPeerSlots[i]!), BROWSER_DETAIL_OFFSET))
     this.browserCount -= order.lateCount
-    this.recipients = order.take(want, w).map((i) => this.recipientAt(i))
+    this.recipients = order.take(want).map((i) => this.recipientAt(i))
   }
 
   /** Describes the peer with this position among those that the selector has written. */

@@ -18,6 +18,7 @@ const { AccessList, AccessOperation } = proto
 const TEXT_VALUES: Readonly<Record<string, string>> = {
   allowClients: '-qB',
   denyClients: '-qB',
+  allowOrigins: 'https://video.example',
 }
 /** What must change with a setting to keep the settings valid. */
 const COMPANIONS: Readonly<Record<string, (value: number) => object>> = {

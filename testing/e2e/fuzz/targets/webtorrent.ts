@@ -5,7 +5,7 @@ import type { Random } from '@skep/testing/sim/random.ts'
 import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
 import { LocalReplica, MEMBER_ID } from '@skep/tracker/frontend/http/fixtures/local-replica.ts'
 import { createWebCounts } from '@skep/tracker/frontend/ws/connection/counters.ts'
-import { type Client, PeerRegistry, type WebPeer } from '@skep/tracker/frontend/ws/peers/registry.ts'
+import { type Client, PeerRegistry } from '@skep/tracker/frontend/ws/peers/registry.ts'
 import { SignalRelay } from '@skep/tracker/frontend/ws/signals/relay.ts'
 import { WebTracker } from '@skep/tracker/frontend/ws/tracker.ts'
 import { mutateText } from './mutate.ts'
@@ -21,7 +21,7 @@ class FakeClient implements Client {
   readonly isClosed = false
   readonly from = { v6: false, words: new Int32Array(4) }
   readonly credential = new PresentedCredential()
-  readonly announcedPeers = new Set<WebPeer>()
+  readonly announcedPeers: Client['announcedPeers'] = new Map()
   /** Throws unless the message sent to the browser is valid JSON. */
   send(text: string): boolean {
     JSON.parse(text)

@@ -10,9 +10,9 @@ import { PresentedCredential } from '../../../announce/auth/presented-credential
 import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
 import { fitsBufferLimit } from '../../http/scheduling.ts'
 import type { WebSocketWorkBudget } from '../../http/websocket-upgrade.ts'
-import type { Client, WebPeer } from '../peers/registry.ts'
+import type { Client } from '../peers/registry.ts'
 import type { WebCounts } from './counters.ts'
-import { DueQueue } from './due-queue.ts'
+import { DueQueue } from '../../../threads/due-queue.ts'
 
 /**
  * Maximum number of outgoing bytes that are buffered for a client that is not reading. Further messages to it
@@ -210,7 +210,7 @@ class WebSocketClient implements Client {
   credential = NO_PASSKEY
   passkey: string | null = null
   hasRemotePeers = false
-  readonly announcedPeers = new Set<WebPeer>()
+  readonly announcedPeers: Client['announcedPeers'] = new Map()
   private readonly webSocket: WebSocket
   private readonly options: WebSocketsOptions
   readonly from: ClientIpAddress
@@ -239,9 +239,9 @@ class WebSocketClient implements Client {
   /** When the last message arrived. Pongs do not count, because browsers send them automatically. */
   private lastMessageMs: number
   private lastPingMs = Number.NEGATIVE_INFINITY
-  /** The number of messages since the periodic check with the number `messagesSinceCheck`. */
+  /** The number of messages since the periodic check with the number `countedSinceCheck`. */
   private messageCount = 0
-  private messagesSinceCheck = 0
+  private countedSinceCheck = 0
   private hasHadTorrent = false
   /** Total number of bytes sent to the client. */
   private totalSentBytes = 0
@@ -300,8 +300,8 @@ class WebSocketClient implements Client {
 
   private countMessage(): void {
     const { group } = this
-    if (this.messagesSinceCheck !== group.checkCount) this.messageCount = 0
-    this.messagesSinceCheck = group.checkCount
+    if (this.countedSinceCheck !== group.checkCount) this.messageCount = 0
+    this.countedSinceCheck = group.checkCount
     if (++this.messageCount === MAX_CLIENT_MESSAGES_PER_TICK) group.throttledClients.add(this)
   }
 

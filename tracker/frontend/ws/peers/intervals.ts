@@ -3,7 +3,7 @@
 // links.
 //
 // Each short interval causes one early announce. A replica grants a limited number of them per second, and so
-// does each address. When more peers want one, all their intervals grow evenly. The caller supplies the time.
+// does each network. When more peers want one, all their intervals grow evenly. The caller supplies the time.
 
 import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import type { AddressKey } from '../../http/scheduling.ts'
@@ -12,8 +12,8 @@ import type { AddressKey } from '../../http/scheduling.ts'
 const MIN_INTERVAL_SECONDS = 10
 /** An announce with its offers and answers takes up to a millisecond of CPU time. */
 export const SHORT_WEB_INTERVALS_PER_SECOND = 200
-/** The share of one IPv4 address or IPv6 /64. */
-const GRANTS_PER_ADDRESS_PER_SECOND = 25
+/** The share of one IPv4 /24 or IPv6 /48. */
+const GRANTS_PER_NETWORK_PER_SECOND = 25
 
 /**
  * Returns the interval that suits a swarm, in seconds. It lets the swarm announce about once per second.
@@ -26,15 +26,15 @@ export function wantedIntervalSeconds(browserCount: number, previousSeconds = 0)
 
 export class ShortIntervalBudget {
   private readonly total = new Backlog<null>(SHORT_WEB_INTERVALS_PER_SECOND)
-  private readonly byAddress = new Backlog<AddressKey>(GRANTS_PER_ADDRESS_PER_SECOND)
+  private readonly byNetwork = new Backlog<AddressKey>(GRANTS_PER_NETWORK_PER_SECOND)
 
   /** Returns the shortest interval from `wantedSeconds` to `normalSeconds` that the budget allows. */
-  grant(address: AddressKey, wantedSeconds: number, normalSeconds: number, nowMs: number): number {
-    const { total, byAddress } = this
-    const seconds = Math.max(wantedSeconds, total.secondsOf(null, nowMs), byAddress.secondsOf(address, nowMs))
+  grant(network: AddressKey, wantedSeconds: number, normalSeconds: number, nowMs: number): number {
+    const { total, byNetwork } = this
+    const seconds = Math.max(wantedSeconds, total.secondsOf(null, nowMs), byNetwork.secondsOf(network, nowMs))
     if (seconds >= normalSeconds) return normalSeconds
     total.add(null, nowMs)
-    byAddress.add(address, nowMs)
+    byNetwork.add(network, nowMs)
     return seconds
   }
 }

@@ -16,7 +16,7 @@ test('one address gets a quarter of the peers, and ten addresses do not lock out
         from,
         credential,
         isClosed: false,
-        announcedPeers: new Set(),
+        announcedPeers: new Map(),
         send: () => true,
       }
       for (let i = 0; i < 1000; i++, count++)

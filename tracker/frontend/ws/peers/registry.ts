@@ -6,8 +6,8 @@ import { NO_CREDENTIAL, type PresentedCredential } from '../../../announce/auth/
 import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
 import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
 import { type AddressKey, addressKeyOf } from '../../http/scheduling.ts'
-import { DueQueue } from '../connection/due-queue.ts'
-import { Handshakes } from '../signals/handshakes.ts'
+import { DueQueue } from '../../../threads/due-queue.ts'
+import { Handshakes } from './handshakes.ts'
 import { PeerActivity } from './activity.ts'
 
 /** Maximum number of peers per replica. Each takes about 600 bytes. */
@@ -27,15 +27,16 @@ export interface Client {
   readonly credential: PresentedCredential
   /** The text of that passkey, which other shards need. */
   readonly passkey?: string | null
-  readonly announcedPeers: Set<WebPeer>
+  /** The connection's peers, each with the state that this connection has last announced. */
+  readonly announcedPeers: Map<WebPeer, AnnouncedState>
   /** True if the connection has peers in other shards. */
   hasRemotePeers?: boolean
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
 }
 
-export function hasPasskey(client: Client | undefined): boolean {
-  return client !== undefined && client.credential.kind !== NO_CREDENTIAL
+export function hasPasskey(client: Client): boolean {
+  return client.credential.kind !== NO_CREDENTIAL
 }
 
 /** The state from a peer's most recent announce. */
@@ -72,10 +73,19 @@ export type WebPeer = {
   readonly handshakes: Handshakes
 }
 
+/**
+ * True if a change of the peer may be credited to a passkey. It then needs a commit and a line of the feed,
+ * so the peer gets the normal interval and is never stored as late.
+ */
+export function earnsCredit({ lastAnnouncingClient, announcedState }: WebPeer): boolean {
+  const { seeder, downloadedBytes, uploadedBytes } = announcedState
+  return hasPasskey(lastAnnouncingClient) && (seeder || downloadedBytes + uploadedBytes > 0)
+}
+
 export class PeerRegistry {
   private readonly peersByKey = new Map<string, WebPeer>()
   private readonly peerCountsByAddress = new Map<AddressKey, number>()
-  /** The next check of each peer (upkeep.ts). */
+  /** The next check of each peer (../upkeep.ts). */
   readonly dueChecks = new DueQueue<WebPeer>()
 
   get size(): number {
@@ -94,11 +104,8 @@ export class PeerRegistry {
   register(infoHashAndPeerId: string, client: Client, announce: AnnouncedState, nowMs: number): boolean {
     const announcedState = announcedStateOf(announce)
     let peer = this.peersByKey.get(infoHashAndPeerId)
-    if (peer?.lastAnnouncingClient === client) {
-      peer.announcedState = announcedState
-      return true
-    }
-    if (client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT) return false
+    const isKnown = peer !== undefined && client.announcedPeers.has(peer)
+    if (!isKnown && client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT) return false
     if (peer === undefined) {
       const creatorAddressKey = addressKeyOf(client.from)
       const ownCount = this.peerCountsByAddress.get(creatorAddressKey) ?? 0
@@ -120,9 +127,9 @@ export class PeerRegistry {
     }
     peer.announcedState = announcedState
     peer.lastAnnouncingClient = client
-    if (client.announcedPeers.has(peer)) return true
+    client.announcedPeers.set(peer, announcedState)
+    if (isKnown) return true
     peer.connections.push(client)
-    client.announcedPeers.add(peer)
     if (peer.connections.length > MAX_CONNECTIONS_PER_PEER)
       peer.connections.splice(1, 1)[0]!.announcedPeers.delete(peer)
     return true
@@ -136,7 +143,10 @@ export class PeerRegistry {
     peer.connections = peer.connections.filter((each) => each !== client)
     const last = peer.connections.at(-1)
     if (last !== undefined) {
-      if (peer.lastAnnouncingClient === client) peer.lastAnnouncingClient = last
+      if (peer.lastAnnouncingClient !== client) return false
+      // The totals of one connection must never be credited to the passkey of another.
+      peer.lastAnnouncingClient = last
+      peer.announcedState = { ...last.announcedPeers.get(peer)!, seeder: peer.announcedState.seeder }
       return false
     }
     return this.deleteByKey(peer.infoHashAndPeerId)

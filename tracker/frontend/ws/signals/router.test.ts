@@ -95,6 +95,8 @@ test('an answer returns only the way of its offer, even if the table does not kn
   assert.equal(offer!.offer!.sdp, 'é')
   w.announce(ann, 'ann', answerTo(offer!))
   assert.deepEqual([takeRelayed(w).map(({ to }) => to), otherSocketOfFar.received], [[idOf('far')], []])
+  w.announce(ann, 'ann', answerTo(offer!))
+  assert.deepEqual(takeRelayed(w), [], 'that way is used once')
 })
 
 test('half of the offers go to 10 neighbors among 310 peers, those at the same address first', (t) => {
@@ -145,4 +147,14 @@ test('counts every offer once, as delivered, as relayed or with a reason', (t) =
     offersUnreachable: 2,
     offersLostInRelay: 1,
   })
+})
+
+test('a flood of 1,900 peers from one network gets no more offers than one other network', (t) => {
+  const w = replicaOfCluster(t)
+  for (let i = 0; i < 1900; i++) w.addRemotePeer(`flood${i}`, { from: addressOf(`6.6.6.${i & 255}`) })
+  for (let i = 0; i < 19; i++) w.addRemotePeer(`honest${i}`, { from: addressOf(`9.9.${i}.9`) })
+  const sender = new FakeClient()
+  for (let i = 0; i < 200; i++) w.announce(sender, 'sender', offers('1'))
+  const flooded = takeRelayed(w).filter(({ to }) => to.startsWith('flood'))
+  assert.ok(flooded.length < 25 && new Set(flooded.map(({ to }) => to)).size > 1, `${flooded.length} of 200`)
 })

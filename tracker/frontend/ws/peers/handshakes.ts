@@ -18,6 +18,7 @@ type Handshake = {
   /** The member that relayed a received offer, or 0 if its sender is connected to this replica. */
   readonly viaMember: number
   endsAtMs: number
+  isAnswered?: boolean
 }
 
 export class Handshakes {
@@ -32,10 +33,11 @@ export class Handshakes {
     this.add({ otherPeerId: to, offerId: null, viaMember: 0, endsAtMs: nowMs + RELAY_TIMEOUT_MS }, nowMs)
   }
 
-  /** Returns the `viaMember` of the offer that the peer answers, or null if that offer is unknown. */
+  /** Returns the `viaMember` of the offer that the peer answers, or null if that offer is unknown or already has an answer. */
   recordAnswer(to: string, offerId: string, nowMs: number): number | null {
     const offer = this.handshakes.findLast((each) => each.otherPeerId === to && each.offerId === offerId)
-    if (offer === undefined) return null
+    if (offer === undefined || offer.isAnswered) return null
+    offer.isAnswered = true
     offer.endsAtMs = nowMs + CONNECT_TIMEOUT_MS
     return offer.viaMember
   }

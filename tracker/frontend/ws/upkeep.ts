@@ -3,22 +3,22 @@
 // expired, and after a change of the cluster's rules. It has no sockets or timers.
 
 import { intervalReply } from '@skep/wire/tracker/web-tracker.ts'
-import { INVALID } from '../../../announce/outcomes.ts'
-import type { AnnouncePipeline } from '../../../announce/pipeline.ts'
-import { hasOtherOwningRun } from '../../../swarm/peers/socket-owners.ts'
-import type { WebAnnouncer } from '../../../swarm/queries/web-announce.ts'
-import type { Store } from '../../../swarm/table/store.ts'
-import type { WebCounts } from '../connection/counters.ts'
-import type { ShardProxy } from '../shard-proxy.ts'
-import type { WebChangeRecord } from './change-record.ts'
-import { hasPasskey, type PeerRegistry, type WebPeer } from './registry.ts'
+import { INVALID } from '../../announce/outcomes.ts'
+import type { AnnouncePipeline } from '../../announce/pipeline.ts'
+import { hasOtherOwningRun } from '../../swarm/peers/socket-owners.ts'
+import type { WebAnnouncer } from '../../swarm/queries/web-announce.ts'
+import type { Store } from '../../swarm/table/store.ts'
+import type { WebCounts } from './connection/counters.ts'
+import type { ShardProxy } from './shard-proxy.ts'
+import type { WebChangeRecord } from './peers/change-record.ts'
+import { earnsCredit, hasPasskey, type PeerRegistry, type WebPeer } from './peers/registry.ts'
 
 const UPKEEP_INTERVAL_MS = 1000
 /** Fraction of the queue of uncommitted changes that upkeep may use. The rest is for clients' announces. */
 const MAX_QUEUE_SHARE = 0.5
 /** After a change of the rules, it takes this many seconds to check all peers. */
 const FULL_CHECK_SECONDS = 16
-/** A refresh this often tells the cluster that this replica still holds its sockets (socket-owners.ts). */
+/** A refresh or change this often tells the cluster that this replica still holds its sockets (socket-owners.ts). */
 const HEARTBEAT_INTERVAL_MS = 8000
 
 /** A peer whose entry in the table may be wrong. Sometimes only its key (info_hash, peer_id) is known. */
@@ -48,31 +48,37 @@ export class PeerUpkeep {
   private isUrgent = false
   /** The peers that have yet to be checked against `checkedRules`. */
   private uncheckedPeers: WebPeer[] = []
+  private checksPerSecond = 0
   private checkedRules = ''
   private nextUpkeepAtMs = 0
-  private lastRefreshQueuedMs = Number.NEGATIVE_INFINITY
+  private lastHeartbeatMs = Number.NEGATIVE_INFINITY
 
   constructor(options: PeerUpkeepOptions) {
     this.options = options
   }
 
   /** Has a peer stored as the registry will then have it, or removed if it is no longer there. */
-  markOutdated(peer: OutdatedPeer): void {
-    const known = this.outdatedPeers.get(peer.infoHashAndPeerId)
-    this.outdatedPeers.set(peer.infoHashAndPeerId, { ...known, ...peer })
+  markOutdated({ infoHashAndPeerId, lastAnnouncingClient, announcedState }: OutdatedPeer): void {
+    if (lastAnnouncingClient === undefined || announcedState === undefined) {
+      if (!this.outdatedPeers.has(infoHashAndPeerId)) this.outdatedPeers.set(infoHashAndPeerId, { infoHashAndPeerId })
+      return
+    }
+    this.outdatedPeers.set(infoHashAndPeerId, { infoHashAndPeerId, lastAnnouncingClient, announcedState })
     // The peer may take a place under its passkey's limit, which a reloaded page needs at once.
-    if (this.options.pipeline.checksCredentials && hasPasskey(peer.lastAnnouncingClient)) this.isUrgent = true
+    if (this.options.pipeline.checksCredentials && hasPasskey(lastAnnouncingClient)) this.isUrgent = true
   }
 
   /** Call after a peer's activity has changed. */
   onActivity(peer: WebPeer, nowMs: number): void {
     const { registry, store } = this.options
     const { lateAtMs, expiresAtMs } = peer.activity
-    if (peer.isLate !== nowMs >= lateAtMs) {
-      peer.isLate = !peer.isLate
+    const isOverdue = nowMs >= lateAtMs
+    const isLate = isOverdue && !earnsCredit(peer)
+    if (peer.isLate !== isLate) {
+      peer.isLate = isLate
       if (store.limits.details) this.markOutdated(peer)
     }
-    const dueMs = Math.min(peer.isLate ? expiresAtMs : lateAtMs, expiresAtMs, nowMs + this.refreshAfterMs)
+    const dueMs = Math.min(isOverdue ? expiresAtMs : lateAtMs, expiresAtMs, nowMs + this.refreshAfterMs)
     registry.dueChecks.add(peer, dueMs)
   }
 
@@ -89,7 +95,7 @@ export class PeerUpkeep {
     if (isDue) {
       this.nextUpkeepAtMs = (Math.floor(nowMs / UPKEEP_INTERVAL_MS) + 1) * UPKEEP_INTERVAL_MS
       this.checkPeers(nowMs)
-      if (this.lastRefreshQueuedMs === nowMs) publishRefreshes()
+      if (this.lastHeartbeatMs === nowMs) publishRefreshes()
     }
     if (isDue || this.isUrgent) this.queueChanges(nowMs)
     if (isDue) this.endPreviousRun()
@@ -109,12 +115,12 @@ export class PeerUpkeep {
     if (rules !== this.checkedRules && this.uncheckedPeers.length === 0) {
       this.checkedRules = rules
       this.uncheckedPeers = [...registry.peers()]
+      this.checksPerSecond = Math.ceil(registry.size / FULL_CHECK_SECONDS)
     }
-    const share = Math.ceil(registry.size / FULL_CHECK_SECONDS)
-    for (const peer of this.uncheckedPeers.splice(-share))
+    for (const peer of this.uncheckedPeers.splice(-this.checksPerSecond))
       if (registry.get(peer.infoHashAndPeerId) === peer) this.checkEntry(peer, this.refreshAfterMs, nowMs)
     const [anyPeer] = registry.peers()
-    if (anyPeer !== undefined && nowMs - this.lastRefreshQueuedMs >= HEARTBEAT_INTERVAL_MS)
+    if (anyPeer !== undefined && nowMs - this.lastHeartbeatMs >= HEARTBEAT_INTERVAL_MS)
       this.checkEntry(anyPeer, 0, nowMs)
   }
 
@@ -138,9 +144,8 @@ export class PeerUpkeep {
     if (!this.writeAdmittedPeer(peer, nowMs)) return void this.markOutdated(peer)
     const refresh = announcer.encodeRefreshIfDue(record.words, refreshAfterMs)
     if (refresh !== null) {
-      if (refresh !== 0 && pipeline.queuePeerRefresh(refresh)) this.lastRefreshQueuedMs = nowMs
-    } else if (announcer.isTorrentDenied(record.words, 0)) registry.removePeer(peer)
-    else {
+      if (refresh !== 0 && pipeline.queuePeerRefresh(refresh)) this.lastHeartbeatMs = nowMs
+    } else if (!announcer.isTorrentDenied(record.words, 0)) {
       counts.restored++
       this.markOutdated(peer)
     }
@@ -172,6 +177,7 @@ export class PeerUpkeep {
           if (lastAnnouncingClient !== undefined) record.admitOnBehalfOf(lastAnnouncingClient, nowMs)
         }
         if (!queueChange(outdated)) break
+        this.lastHeartbeatMs = nowMs
       }
       this.outdatedPeers.delete(key)
     }

@@ -2,10 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { announceCount } from '../../../announce/fixtures/counts.ts'
-import { APPLIED, REFUSED } from '../../../threads/outcome.ts'
-import { answerTo, FakeClient, Fixture, offers } from '../fixtures/tracker.ts'
-import { SHORT_WEB_INTERVALS_PER_SECOND, ShortIntervalBudget } from './intervals.ts'
+import { announceCount } from '../../announce/fixtures/counts.ts'
+import { APPLIED, REFUSED } from '../../threads/outcome.ts'
+import { answerTo, FakeClient, Fixture, offers } from './fixtures/tracker.ts'
+import { SHORT_WEB_INTERVALS_PER_SECOND, ShortIntervalBudget } from './peers/intervals.ts'
 
 function joinMany(w: Fixture, count: number): FakeClient[] {
   return Array.from({ length: count }, (_, i) => {
@@ -25,7 +25,7 @@ test('the interval grows with the swarm, and while a peer stays alone', (t) => {
   assert.deepEqual(intervals, [10, 50, 120])
 })
 
-test('10,000 peers in small swarms share the budget evenly, and one address cannot use it up', () => {
+test('10,000 peers in small swarms share the budget evenly, and one network cannot use it up', () => {
   const simulate = (addressOf: (peer: number) => number) => {
     const budget = new ShortIntervalBudget()
     const peers = Array.from({ length: 10_000 }, (_, i) => ({ dueSecond: i % 100, interval: 0 }))
@@ -112,4 +112,15 @@ test('the upkeep visits no idle peer before it is due, except one for the heartb
   const admit = t.mock.method(w.tracker.pipeline, 'admit')
   w.advanceSeconds(60)
   assert.ok(admit.mock.callCount() < 150, `${admit.mock.callCount()} checks`)
+})
+
+test("another connection cannot shorten a peer's interval, which would make it expire", (t) => {
+  const w = new Fixture(t)
+  const [ann, impostor] = [new FakeClient(), new FakeClient()]
+  for (let i = 0; i < 5; i++) w.announce(ann, 'ann')
+  w.announce(impostor, 'impostor')
+  w.announce(impostor, 'ann')
+  w.tracker.onClientClosed(impostor)
+  w.advanceSeconds(119)
+  assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
 })
