@@ -6,12 +6,15 @@ import type { Account } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
 import { SEEDER_FLAG } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
-import type { AccountPeers, Accounts } from './accounts.ts'
+import type { AccountPeers } from './account-peers.ts'
+import type { Accounts } from './accounts.ts'
 import { sweepShareOf } from './capacity.ts'
 import type { PresenceFeed } from './presence.ts'
+import type { SeedTime } from './seed-time.ts'
 
 /** Accounts checked per step after a passkey is revoked or changed, until all have been checked. */
 const CHECKS_PER_REVOCATION_STEP = 65_536
+/** It includes the expiries that credit seed time, so that a restore cannot flood the feed with them. */
 const MAX_EVICTIONS_PER_STEP = 1024
 
 type Parts = {
@@ -19,14 +22,15 @@ type Parts = {
   readonly accounts: Accounts
   readonly peers: AccountPeers
   readonly presence: PresenceFeed
+  readonly seedTime: SeedTime
 }
 
 /**
- * Closes the accounts of departed peers and of revoked passkeys. If passkeys are enabled, it evicts the peers
+ * Notes the refreshes of seeders, and closes the accounts of departed peers and of revoked passkeys. If passkeys are enabled, it evicts the peers
  * that break their rules. `stepMs` is the cluster time since the last call.
  */
 export function sweepAccounts(parts: Parts, stepMs: number): void {
-  const { store, accounts, peers, presence } = parts
+  const { store, accounts, peers, presence, seedTime } = parts
   const { control, accounts: table } = store
   const { highWater, count } = table.state
   if (count === 0) return
@@ -46,13 +50,15 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
     const isEvicted =
       control.passkeys !== 'off' && (credential === null || breaksRules(parts, account, credential))
     if (isEvicted) {
-      peers.evict(account)
+      accounts.evict(account)
       evictionsLeft--
     }
     const looksUpPeer = lookupsLeft-- > 0 || isEvicted
     if (credential !== null && !looksUpPeer) continue
-    if (credential === null || !peers.isInSwarm(account)) accounts.close(account)
-    else if (presence.isOn && account.lastLine === null) {
+    if (credential === null) accounts.expire(account)
+    else if (!seedTime.noteRefresh(account) && !peers.isInSwarm(account)) {
+      if (seedTime.mayCredit(account) && accounts.expire(account) && !isEvicted) evictionsLeft--
+    } else if (presence.isOn && account.lastLine === null) {
       // The peer was restored, or joined while presence was off.
       const announce = peers.lastAnnounceOf(account)
       if (announce !== null) presence.recordAnnounce(account, 'started', announce, false)

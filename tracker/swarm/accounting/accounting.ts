@@ -5,8 +5,8 @@
 // - Its *account* (accounts.ts) exists while it is in a swarm, and takes a place under the passkey's peer
 //   limit. It lets a front end see whether an announce is news, and lets a revocation find the peer.
 // - Its *session* (ledger.ts) remembers the byte totals of one run of the client, and outlives the account.
-//   sessions.ts compares each announce with it, and decides the *credit*: the bytes and seed time that are
-//   new.
+//   sessions.ts compares each announce with it, and decides the *credit*: the bytes that are new.
+//   seed-time.ts adds the time for which the client has seeded.
 //
 // A credit is added to the passkey's totals, and becomes a *transfer* in the feed that a site reads
 // (feed.ts). If the site wants to know who is in a swarm, each change of an account also becomes a line of a
@@ -20,11 +20,13 @@ import { HAS_PASSKEY_FLAG, hasPortZero, isWebPeer } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { idleBucketsOf } from './account-finder.ts'
 import { sweepAccounts } from './account-sweep.ts'
-import { type AccountPeers, Accounts } from './accounts.ts'
+import type { AccountPeers } from './account-peers.ts'
+import { Accounts } from './accounts.ts'
 import { Announce, isAccountable } from './announce.ts'
 import { TransferFeed } from './feed.ts'
 import { SessionLedger } from './ledger.ts'
 import { PresenceFeed } from './presence.ts'
+import { continuesSeeding, SeedTime, seedTimeCredit } from './seed-time.ts'
 import type { Credit } from './sessions.ts'
 
 export class Accounting {
@@ -34,6 +36,7 @@ export class Accounting {
   readonly ledger: SessionLedger
   readonly feed: TransferFeed
   readonly presence: PresenceFeed
+  readonly seedTime: SeedTime
 
   constructor(store: Store, peers: AccountPeers) {
     this.store = store
@@ -41,7 +44,8 @@ export class Accounting {
     this.ledger = new SessionLedger(store)
     this.feed = new TransferFeed(store)
     this.presence = new PresenceFeed(store)
-    this.accounts = new Accounts(store, peers, this.presence)
+    this.seedTime = new SeedTime(store, peers, this.feed)
+    this.accounts = new Accounts(store, peers, this.presence, this.seedTime)
   }
 
   /**
@@ -106,6 +110,7 @@ export class Accounting {
   ): void {
     const stays = outcome === 'stays'
     const { accounts, peers, presence } = this
+    if (known !== null && !continuesSeeding(announce)) this.seedTime.noteRefresh(known)
     const credit = this.credit(announce, credential, known)
     const account = known ?? (stays ? accounts.open(announce, credential) : null)
     if (account !== null) {
@@ -148,8 +153,9 @@ export class Accounting {
 
   /** A client key has totals, but no lines in the feed. */
   private appendTransfer(announce: Announce, credential: CredentialRecord, credit: Credit): void {
-    if (isTransfer(credit) && credential.kind === 'passkey')
-      this.feed.append(credential, announce.v1InfoHash ?? announce.infoHash, credit)
+    if (!isTransfer(credit) || credential.kind !== 'passkey') return
+    const transfer = credit.mayBeDelivered ? seedTimeCredit(credit.seedSeconds) : credit
+    this.feed.append(credential, announce.v1InfoHash ?? announce.infoHash, transfer)
   }
 
   /** Returns the announce's passkey or client key, or null if it was revoked. */
@@ -168,9 +174,9 @@ function hasCredit({ downloaded, uploaded, seedSeconds, completed }: Credit): bo
   return downloaded + uploaded + seedSeconds > 0 || completed
 }
 
-/** True if a passkey's credit belongs in the feed. */
+/** True if a passkey's credit belongs in the feed, at least in part. */
 function isTransfer(credit: Credit): boolean {
-  return hasCredit(credit) && !credit.mayBeDelivered
+  return credit.mayBeDelivered ? credit.seedSeconds > 0 : hasCredit(credit)
 }
 
 function presenceEventOf({ event }: Announce, { completed }: Credit, hasLeft: boolean) {

@@ -8,26 +8,14 @@ import { type EditableViewOf, type ViewOf, wordsOf } from '../records/record.ts'
 import { isWebPeer } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { AccountFinder, idleBucketsOf } from './account-finder.ts'
+import type { AccountPeers } from './account-peers.ts'
 import type { Announce } from './announce.ts'
 import { roomForPasskey } from './capacity.ts'
 import type { PresenceFeed } from './presence.ts'
+import type { SeedTime } from './seed-time.ts'
 
 /** Selects records by the info_hash at words[at]. */
 export type InfoHashFilter = (words: Int32Array, at: number) => boolean
-
-/** The stored peers of an account's client, which has at most one in each address family. */
-export type AccountPeers = {
-  /** False after any removal of the peers, such as an expiry or a `stopped` without the passkey. */
-  isInSwarm(account: Account): boolean
-  /**
-   * Tells whether an announce comes from the peer's address and port, or only from its address (IPv6: /64).
-   */
-  matchEndpoint(account: Account, announce: Announce): 'endpoint' | 'address' | 'none'
-  /** Does not remove a browser, which only the replica that holds its connection can do. */
-  evict(account: Account): void
-  /** Returns what the peer has stored of its last announce, or null. It prefers an address that seeds. */
-  lastAnnounceOf(account: Account): Announce | null
-}
 
 export class Accounts {
   private readonly store: Store
@@ -35,14 +23,16 @@ export class Accounts {
   private readonly finder: AccountFinder
   private readonly peers: AccountPeers
   private readonly presence: PresenceFeed
+  private readonly seedTime: SeedTime
   private readonly exported = EXPORTED_ACCOUNT.create()
 
-  constructor(store: Store, peers: AccountPeers, presence: PresenceFeed) {
+  constructor(store: Store, peers: AccountPeers, presence: PresenceFeed, seedTime: SeedTime) {
     this.store = store
     this.table = store.accounts
     this.finder = new AccountFinder(store)
     this.peers = peers
     this.presence = presence
+    this.seedTime = seedTime
   }
 
   find({ passkey, infoHash, peerIdHash }: Client): Account | null {
@@ -61,15 +51,29 @@ export class Accounts {
   renew(account: Account, announce: Announce, credential: CredentialRecord, totalsHash: number): void {
     const renewed = this.table.edit(account)
     renewed.totalsHash = totalsHash
-    renewed.renewedBucket = this.store.currentTimeBucket
+    renewed.renewedBucket = renewed.notedBucket = this.store.currentTimeBucket
     renewed.resetCount = credential.resetCount
     if (!isWebPeer(announce.header)) return
     renewed.isWebPeer = true
     renewed.webKey = Int32Array.of(...announce.address, announce.header >>> 16)
   }
 
+  /** Removes the peers of a client that has not announced `stopped`. */
+  evict(account: Account): void {
+    this.seedTime.noteRefresh(account)
+    this.peers.evict(account)
+  }
+
+  /** Closes the account of a client that has left without an announce. Returns true if it had seed time. */
+  expire(account: Account): boolean {
+    const seedSeconds = this.seedTime.end(account)
+    this.presence.recordExpiry(account, seedSeconds > 0)
+    this.seedTime.appendTransfer(account, seedSeconds)
+    this.close(account)
+    return seedSeconds > 0
+  }
+
   close(account: Account): void {
-    this.presence.recordExpiry(account)
     this.addToPeerCount(account.passkey, -1)
     this.table.remove(account)
   }
@@ -86,8 +90,8 @@ export class Accounts {
     if (others.length < maxPeers) return true
     const replaced = this.findReplaceable(others, announce)
     if (replaced === undefined) return false
-    this.peers.evict(replaced)
-    this.close(replaced)
+    this.evict(replaced)
+    this.expire(replaced)
     return true
   }
 
@@ -141,7 +145,11 @@ export class Accounts {
   /** Stores exported accounts, except for clients that have one. Returns false if they do not fit. */
   importAccounts(accounts: readonly ViewOf<typeof EXPORTED_ACCOUNT>[]): boolean {
     for (const exported of accounts) {
-      if (this.find(exported) !== null) continue
+      const known = this.find(exported)
+      if (known !== null) {
+        this.ignorePeerTimes(known)
+        continue
+      }
       const account = this.insert(exported)
       if (account === null) return false
       copyExportedFields(exported, account)
@@ -162,10 +170,11 @@ export class Accounts {
     }
   }
 
-  /** Brings the accounts' last lines in line with the stored peers, after a restore has replaced those. */
-  rebuildLastLines(): void {
+  /** Brings the accounts in line with the stored peers, after a restore has replaced those. */
+  adoptRestoredPeers(): void {
     const { presence, peers } = this
     for (const account of this.table.recordsInUse()) {
+      this.ignorePeerTimes(account)
       if (!presence.isOn && account.lastLine === null) continue
       const announce = peers.lastAnnounceOf(account)
       // A restore keeps the connected browsers.
@@ -176,10 +185,16 @@ export class Accounts {
     presence.requestResync()
   }
 
+  /** An imported peer keeps its age and not its time, so its time bucket is later than its last announce. */
+  private ignorePeerTimes(account: Account): void {
+    this.table.edit(account).notedBucket = this.store.currentTimeBucket
+  }
+
   private insert({ passkey, infoHash, peerIdHash }: Client) {
     const account = this.table.insert(this.finder.keyFor(passkey, infoHash, 0, peerIdHash))
     if (account === null) return null
     account.peerIdHash = peerIdHash
+    account.notedBucket = this.store.currentTimeBucket
     this.addToPeerCount(passkey, 1)
     return account
   }

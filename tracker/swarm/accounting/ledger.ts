@@ -20,6 +20,7 @@ import { MAX_INTERVALS_WITHOUT_COMMIT } from './account-finder.ts'
 import type { InfoHashFilter } from './accounts.ts'
 import type { Announce } from './announce.ts'
 import { roomForPasskey, sweepShareOf, usableCapacityOf } from './capacity.ts'
+import { beginSeeding, continuesSeeding, endSeeding, PEER_LIFETIME_INTERVALS } from './seed-time.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Session } from './sessions.ts'
 
 /** How long the session of a silent client is retained. */
@@ -30,8 +31,6 @@ const ENDED_SESSION_RETENTION_SECONDS = 3600
 const SHORT_ENDED_SESSION_RETENTION_SECONDS = 600
 /** Space is short above these fractions of the capacity, for all sessions and for those of one passkey. */
 const [SHORT_ABOVE_FILL, SHORT_ABOVE_PASSKEY_FILL] = [1 / 2, 1 / 8]
-/** A peer expires this many maximum intervals after its last announce. */
-const PEER_LIFETIME_INTERVALS = 2
 
 export class SessionLedger {
   private readonly store: Store
@@ -54,13 +53,19 @@ export class SessionLedger {
     const key = sessions.keyOf(blankSession)
     const before = sessions.findAll(key).map((session) => sessions.edit(session))
     const after: Session[] = [...before]
+    const seedSeconds = endSeeding(
+      store,
+      before.find(({ isSeeding }) => isSeeding),
+      wasInSwarm && continuesSeeding(announce) ? announce.now : null,
+    )
     const credit = applyReport(after, announce, {
       blankSession,
       mayOpenSession: () =>
         roomForPasskey(store, sessions.state.count, this.sessionCountOf(announce.passkey)) > 0,
       mayHaveBeenForgotten: this.lostSessionSeconds > 0 || store.forgottenClients.mayHave(key),
-      maxSeedGapSeconds: wasInSwarm ? this.maxCommitGapSeconds : 0,
     })
+    credit.seedSeconds = seedSeconds
+    beginSeeding(after, announce)
     // The rules have edited the stored sessions in place. They may also have replaced one, or opened one.
     for (const session of before) if (!after.includes(session)) this.removeSession(session)
     if (after.includes(blankSession)) this.insertSession(blankSession)
@@ -127,8 +132,16 @@ export class SessionLedger {
 
   /** Records that the table has returned to an earlier state, by a restore or a forced recovery. */
   recordRollback(): void {
+    const { store, sessions } = this
     this.recordLostSessions()
-    for (const session of this.sessions.recordsInUse()) this.sessions.edit(session).isRolledBack = true
+    for (const stored of sessions.recordsInUse()) {
+      const session = sessions.edit(stored)
+      session.isRolledBack = true
+      // The feed may have delivered its pending seed time.
+      endSeeding(store, session, null)
+    }
+    // Counting resumes with a client's next committed announce, so that must not be a refresh.
+    for (const account of store.accounts.recordsInUse()) store.accounts.edit(account).totalsHash = 0
   }
 
   /**

@@ -99,12 +99,12 @@ export class PresenceFeed {
   }
 
   /** Appends a line for an account that is closed without an announce, if the site knows it. */
-  recordExpiry(account: Account): void {
+  recordExpiry(account: Account, hasTransfer: boolean): void {
     if (!this.isOn) this.forget(account)
     const { lastLine } = account
     if (lastLine === null) return
     copyRecord(lastLine, this.line)
-    this.stamp('expired', false)
+    this.stamp('expired', hasTransfer)
     this.store.accounts.edit(account).lastLine = null
     this.ring.append(this.line)
   }

@@ -127,7 +127,6 @@ function runScenario(seed: number, scenario: Scenario) {
   const limits = {
     mayOpenSession: () => true,
     mayHaveBeenForgotten: false,
-    maxSeedGapSeconds: 0,
   }
   let sessions: Session[] = []
   arrivals.forEach((report, i) => {
@@ -173,7 +172,6 @@ test('two machines that start together in different address families count as on
   const limits = {
     mayOpenSession: () => true,
     mayHaveBeenForgotten: false,
-    maxSeedGapSeconds: 0,
   }
   const sessions: Session[] = []
   let credited = 0

@@ -52,11 +52,12 @@ export type Session = Values<typeof SESSION_STATE.fields>
 
 /** What one announce adds to a user's statistics for a torrent. */
 export type Credit = ByteTotals & {
+  /** The rules here leave it at 0, and seed-time.ts decides it. */
   seedSeconds: number
   completed: boolean
   /** Why reported bytes were ignored, or null. A `stale` report is covered by a later one. */
   ignoredBecause: 'stale' | 'implausible' | 'full' | null
-  /** True if it counts from a session that was rolled back, so that the feed may have delivered it before. */
+  /** True if its session was rolled back, so that the feed may have delivered all but its seed time before. */
   mayBeDelivered?: boolean
 }
 
@@ -67,8 +68,6 @@ export type SessionContext = {
   readonly mayOpenSession: () => boolean
   /** True if an unfinished session of this client may have been dropped after its bytes were credited. */
   readonly mayHaveBeenForgotten: boolean
-  /** A longer gap between two announces of a seeder does not count as seed time. */
-  readonly maxSeedGapSeconds: number
 }
 
 /**
@@ -98,7 +97,7 @@ function unifyKeys(sessions: Session[], report: Report): Report {
 const NO_BYTES: Readonly<ByteTotals> = { downloaded: 0, uploaded: 0 }
 const TOTALS = ['downloaded', 'uploaded'] as const
 
-function isActive(session: Session): boolean {
+export function isActive(session: Session): boolean {
   return !session.isStopped && !session.isSuperseded
 }
 
@@ -323,11 +322,10 @@ class SessionUpdate {
     return session
   }
 
-  /** Credits the growth of the session's totals, and its seed time. */
+  /** Credits the growth of the session's totals. */
   private advance(session: Session, isNew: boolean): void {
     const { report, credit } = this
     const gap = report.now - session.seenAt
-    if (session.left === 0 && gap <= this.context.maxSeedGapSeconds) credit.seedSeconds = gap
     for (const total of TOTALS) {
       const growth = report[total] - session[total]
       if (growth === 0 || !this.isPlausible(growth, isNew ? UNKNOWN_SESSION_AGE_SECONDS : gap)) continue

@@ -1,7 +1,7 @@
 // Finds the stored peers of an account's client (tracker/swarm/accounting/accounts.ts). The client has at
 // most one peer per address family in a swarm, and its identity tag finds that peer.
 
-import type { AccountPeers } from '../accounting/accounts.ts'
+import type { AccountPeers } from '../accounting/account-peers.ts'
 import { Announce, identityTagForPasskey } from '../accounting/announce.ts'
 import type { Account } from '../records/accounting.ts'
 import { copyWords } from '../records/record.ts'
@@ -33,7 +33,23 @@ export function accountPeersOf(
       const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
       if (k < 0) return false
       if ((findPeerByTag(store, k, false, tag) ?? findPeerByTag(store, k, true, tag)) !== null) return true
-      return account.isWebPeer && hasWebPeer(store, k, account.webKey)
+      return [false, true].some((seeder) => findWebPeer(store, k, account, seeder) >= 0)
+    },
+    seederAgeOf(account) {
+      const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
+      if (k < 0) return null
+      const seederSlotOf = (v6: boolean): number => {
+        const found = findPeerByTag(store, k, v6, tag)
+        return found?.seeder ? found.peerSlot : -1
+      }
+      const ageOf = (v6: boolean, unit: number): number =>
+        unit < 0 ? Number.POSITIVE_INFINITY : store.bucketsSince(store.peersOf(v6).timeBucketOf(unit))
+      const age = Math.min(
+        ageOf(false, seederSlotOf(false)),
+        ageOf(true, seederSlotOf(true)),
+        ageOf(true, findWebPeer(store, k, account, true)),
+      )
+      return Number.isFinite(age) ? age : null
     },
     lastAnnounceOf(account) {
       const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
@@ -79,13 +95,13 @@ function tagOf({ peerIdHash, passkey }: Account): number {
   return identityTagForPasskey(peerIdHash, passkey)
 }
 
-function hasWebPeer(store: Store, k: number, key: Int32Array): boolean {
+/** Returns the unit of an account's browser among the seeders or the leechers of the torrent `k`, or -1. */
+function findWebPeer(store: Store, k: number, account: Account, seeder: boolean): number {
   const { peers6, extensionRecords } = store
-  const e = store.extensionOffsetOf(k)
-  peers6.lookupKeyWords.set(key)
-  const hasKey = (seeder: boolean) =>
-    peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder)) >= 0
-  return e >= 0 && (hasKey(false) || hasKey(true))
+  const e = account.isWebPeer ? store.extensionOffsetOf(k) : -1
+  if (e < 0) return -1
+  peers6.lookupKeyWords.set(account.webKey)
+  return peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
 }
 
 function uint16At(words: Int32Array, index: number): number {

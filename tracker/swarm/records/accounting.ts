@@ -58,6 +58,8 @@ export const ACCOUNT = defineRecord({
   /** The passkey's `resetCount` at that time. */
   resetCount: bits(8),
   isWebPeer: flag,
+  /** A later time bucket in the client's peer is that of a refresh which its session does not know yet. */
+  notedBucket: bits(16),
   /** Finds a browser in its swarm: the last 18 bytes of its peer_id. */
   webKey: words(5),
   /** What the site was last told, while presence is on. */
@@ -88,6 +90,9 @@ export const SESSION_KEY = defineRecord({
   peerIdHash: int32,
 })
 
+const PENDING_SEED_BITS = 15
+export const MAX_PENDING_SEED_SECONDS = 2 ** PENDING_SEED_BITS - 1
+
 /** What the rules of accounting/sessions.ts know about one run of a client on one torrent. */
 export const SESSION_STATE = defineRecord({
   /** The latest `key` parameter in each address family, or 0 for none. */
@@ -98,6 +103,7 @@ export const SESSION_STATE = defineRecord({
   ipv6Endpoint: int32,
   /** When the totals last grew, or the session was opened, stopped or superseded. */
   changedAt: int32,
+  /** When the client last announced. For a seeder, that includes the refreshes that were noted. */
   seenAt: int32,
   /** When the session was opened, or last received a spare start. */
   startedAt: int32,
@@ -119,6 +125,10 @@ export const SESSION_STATE = defineRecord({
    * The number of `started` announces without totals that were either duplicates or began another session.
    */
   spareStarts: bits(8),
+  /** The client was a seeder at `seenAt`. At most one session of a client has it (accounting/seed-time.ts). */
+  isSeeding: flag,
+  /** The seed time up to `seenAt` that has not been credited yet. */
+  pendingSeedSeconds: bits(PENDING_SEED_BITS),
   /** The highest reported totals, in bytes. */
   downloaded: float64,
   uploaded: float64,

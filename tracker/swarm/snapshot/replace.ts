@@ -41,7 +41,7 @@ export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Ar
     buildSwarms(table, () => [], withHidden)
     shortfall = buildSwarms(table, chunks, withHidden)
   }
-  table.accounting.accounts.rebuildLastLines()
+  table.accounting.accounts.adoptRestoredPeers()
   // The backup may have peers of passkeys that were revoked after it was taken.
   startRevocationSweep(table.store)
   table.store.incrementCounter('restores')

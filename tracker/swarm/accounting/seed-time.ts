@@ -1,0 +1,134 @@
+// Decides the seed time of a passkey's client, which is the time from each of its announces as a seeder to the
+// next one. Only the state machine uses it.
+//
+// An idle seeder's announces are refreshes, which only renew the time bucket of its peer. The sweep over the
+// accounts notes each of them in the client's session. That time is *pending* until the client's next committed
+// announce, or until its account expires. It needs no commit and no line in the feed of its own.
+//
+// One session of a client holds the time up to which it is counted. A second address family, the second swarm of
+// a hybrid torrent and a repeated announce therefore add nothing.
+
+import { findCredential } from '../credentials/credentials.ts'
+import { type Account, MAX_PENDING_SEED_SECONDS, SESSION_KEY } from '../records/accounting.ts'
+import { ShardRoutes } from '../slots/ring/routes.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
+import type { AccountPeers } from './account-peers.ts'
+import type { TransferFeed } from './feed.ts'
+import { v1InfoHashOf } from './hybrid-pairs.ts'
+import { type Credit, isActive, type Report, type Session } from './sessions.ts'
+
+/** A peer expires this many maximum intervals after its last announce. */
+export const PEER_LIFETIME_INTERVALS = 2
+/** The sweeps may take this long to remove an expired peer and to close its account. */
+const SWEEP_DELAY_SECONDS = 120
+
+export class SeedTime {
+  private readonly store: Store
+  private readonly peers: AccountPeers
+  private readonly feed: TransferFeed
+  private readonly routes: ShardRoutes
+  private readonly sessionKey = SESSION_KEY.create()
+
+  constructor(store: Store, peers: AccountPeers, feed: TransferFeed) {
+    this.store = store
+    this.peers = peers
+    this.feed = feed
+    this.routes = new ShardRoutes(store)
+  }
+
+  /** False while the account's torrent moves between shards. Both would otherwise credit its pending time. */
+  mayCredit(account: Account): boolean {
+    return this.routes.servesInfoHash(account.infoHash, 0)
+  }
+
+  /** Adds the time up to the client's last refresh to its pending time. Returns false if it has no seeder. */
+  noteRefresh(account: Account): boolean {
+    const { store } = this
+    const ageBuckets = this.peers.seederAgeOf(account)
+    if (ageBuckets === null) return false
+    if (ageBuckets >= store.bucketsSince(account.notedBucket) || !this.mayCredit(account)) return true
+    store.accounts.edit(account).notedBucket = store.currentTimeBucket - ageBuckets
+    const session = store.control.passkeys === 'off' ? undefined : this.seedingSessionOf(account)
+    // The start of the bucket is never later than the refresh.
+    const refreshedAt = ((Math.floor(store.timeMs / TIME_BUCKET_MS) - ageBuckets) * TIME_BUCKET_MS) / 1000
+    if (session === undefined || refreshedAt <= session.seenAt) return true
+    const seconds = seedSecondsUntil(store, session, refreshedAt)
+    const fits = seconds <= MAX_PENDING_SEED_SECONDS
+    session.seenAt = refreshedAt
+    session.pendingSeedSeconds = fits ? seconds : 0
+    if (!fits) this.appendTransfer(account, seconds)
+    return true
+  }
+
+  /** Ends the seeding of a client that has left without an announce. Returns the seconds to credit. */
+  end(account: Account): number {
+    return endSeeding(this.store, this.seedingSessionOf(account), null)
+  }
+
+  /** Credits seed time that no announce carries. */
+  appendTransfer(account: Account, seedSeconds: number): void {
+    const credential = findCredential(this.store, account.passkey)
+    if (seedSeconds > 0 && credential?.kind === 'passkey')
+      this.feed.append(credential, this.sessionInfoHashOf(account), seedTimeCredit(seedSeconds))
+  }
+
+  /** Returns undefined for a revoked passkey, which gets no more credits. */
+  private seedingSessionOf(account: Account): Session | undefined {
+    const { sessions } = this.store
+    const key = this.sessionKey
+    if (findCredential(this.store, account.passkey) === null) return undefined
+    key.passkey = account.passkey
+    key.infoHash = this.sessionInfoHashOf(account)
+    key.peerIdHash = account.peerIdHash
+    const session = sessions.findAll(key).find(({ isSeeding }) => isSeeding)
+    return session && sessions.edit(session)
+  }
+
+  private sessionInfoHashOf({ infoHash }: Account): Int32Array {
+    return v1InfoHashOf(this.store, infoHash, 0) ?? infoHash
+  }
+}
+
+/**
+ * True if a client that was a seeder at its previous announce has seeded until this one. Otherwise it may have
+ * quit or lost its data at any time in between.
+ */
+export function continuesSeeding({ event, left }: Report): boolean {
+  return left === 0 && event !== 'started'
+}
+
+/** Starts to count from a committed announce on, if it is a seeder's. Call `endSeeding` first. */
+export function beginSeeding(sessions: readonly Session[], { event, left, now }: Report): void {
+  if (left > 0 || event === 'stopped') return
+  // An ended session is dropped sooner, and its pending time with it.
+  let latest = sessions.at(-1)
+  for (const session of sessions)
+    if (isActive(session) && (!isActive(latest!) || session.seenAt > latest!.seenAt)) latest = session
+  if (latest === undefined) return
+  latest.isSeeding = true
+  latest.seenAt = now
+}
+
+/**
+ * Stops counting, and returns the seconds to credit. They include the time up to `seededUntil`, or else end at
+ * the last noted announce.
+ */
+export function endSeeding(store: Store, session: Session | undefined, seededUntil: number | null): number {
+  if (session === undefined) return 0
+  const seconds = seedSecondsUntil(store, session, seededUntil ?? session.seenAt)
+  session.isSeeding = false
+  session.pendingSeedSeconds = 0
+  return seconds
+}
+
+export function seedTimeCredit(seedSeconds: number): Credit {
+  return { downloaded: 0, uploaded: 0, seedSeconds, completed: false, ignoredBecause: null }
+}
+
+/** A silence after which the peer would have expired does not count, even if a restore has kept the peer. */
+function seedSecondsUntil({ control }: Store, session: Session, time: number): number {
+  const gap = time - session.seenAt
+  const maxGap = PEER_LIFETIME_INTERVALS * control.intervalMaxSeconds + SWEEP_DELAY_SECONDS
+  return session.pendingSeedSeconds + (gap > 0 && gap <= maxGap ? gap : 0)
+}
