@@ -263,7 +263,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     sharedAddress: load?.sharedAddress ?? '',
     torrentCount: bigintToNumber(table?.torrents),
     peerCount: bigintToNumber(table?.peers),
-    swarmTableUsedFraction: swarmTableUtilizationOf(table),
+    swarmTableUsedFraction: table?.fill ?? 0,
     fault: raft?.members.find((m) => m.self)?.fault ?? '',
     clusterVersion: raft?.clusterVersion ?? 0,
     tableMemoryBytes: bigintToNumber(table?.memoryBytes),
@@ -274,15 +274,4 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
       ? { expiresAtMs: Number(s.certificate.expiresAt) * 1000, error: s.certificate.error }
       : null,
   }
-}
-
-/** Returns the higher of the torrent and peer table utilizations, from 0 to 1. */
-function swarmTableUtilizationOf(table: StatusResponse['table']): number {
-  if (table === undefined) return 0
-  const share = (used: bigint, capacity: bigint): number =>
-    capacity === 0n ? 0 : Number(used) / Number(capacity)
-  return Math.max(
-    share(table.torrents, table.torrentsCapacity),
-    share(table.peers, table.peersIpv4Capacity + table.peersIpv6Capacity),
-  )
 }

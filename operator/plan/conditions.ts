@@ -219,13 +219,6 @@ function capacityCondition(v: PlannerView): ConditionState {
       'TooFewNodes',
       `the spec requests ${formatCount(v.spec.replicas, 'replica')}, but multicast requires one node per replica and only ${maxReplicas} can be scheduled`,
     )
-  const full = [...v.reports.values()].find((r) => r.swarmTableUsedFraction > 0.95)
-  if (full !== undefined)
-    return conditionState(
-      'True',
-      'TableNearlyFull',
-      `the swarm table of ${full.name} is more than 95% full: new peers may not be stored`,
-    )
   return conditionState('False', 'AsExpected', 'no problems detected')
 }
 

@@ -42,7 +42,8 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
     fault:
       uncommitted ??
       report(/config_behind/, 'ConfigBehind') ??
-      report(/disk_slow|_full|overloaded|requests_failing/, 'RequestsFailing'),
+      report(/disk_slow|(?<!nearly)_full|overloaded|requests_failing/, 'RequestsFailing') ??
+      report(/nearly_full/, 'TableNearlyFull'),
     risk: report(/not_fault_tolerant/, 'NoFaultTolerance'),
   }
 }

@@ -199,7 +199,11 @@ export const clusterEs: ClusterMessages = {
         `se rechazan navegadores: se alcanzó el límite de WebSockets en ${names}; aumenta --max-websockets o el límite de archivos abiertos`,
       webtorrent_full: (names) => `se rechazan navegadores nuevos: demasiados pares WebTorrent en ${names}`,
       accounting_full: (names) =>
-        `el tráfico no se acredita: las tablas de cuentas están llenas en ${names}; aumenta --memory en cada réplica`,
+        `el tráfico de algunos usuarios no se acredita: las tablas de cuentas están llenas en ${names}; aumenta --memory en cada réplica`,
+      table_nearly_full: (names) =>
+        `la tabla de enjambres está casi llena en ${names}; aumenta --memory en cada réplica`,
+      accounting_nearly_full: (names) =>
+        `las tablas de cuentas están casi llenas para los mayores usuarios en ${names}; aumenta --memory en cada réplica`,
       overloaded: (names) => `se descartan solicitudes por una inundación o sobrecarga en ${names}`,
       requests_failing: (names) => `han fallado solicitudes en los últimos 10 s en ${names}`,
     },

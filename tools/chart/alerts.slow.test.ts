@@ -124,26 +124,25 @@ test('reports a missing operator if one ran before, or if trackers run in pods',
 })
 
 test('reports a full table and a stuck migration if all shards have the same labels', async () => {
-  const series = [95, 10, 10].flatMap((peers, shard) =>
-    Object.entries({ shard_id: shard, shard_pending_slots: 5, peers, peers_capacity: 100 }).map(
-      ([name, value]) => [`skep_${name}{job="skep",instance="h${shard}",skep_cluster="t"}`, `${value}+0x30`],
-    ),
-  )
+  const series = [1, 0, 0].flatMap((isFull, shard) => {
+    const labels = `job="skep",instance="h${shard}",skep_cluster="t"`
+    return [
+      [`skep_shard_id{${labels}}`, `${shard}+0x30`],
+      [`skep_shard_pending_slots{${labels}}`, '5+0x30'],
+      [`skep_health_problems{${labels},problem="table_nearly_full"}`, `${isFull}+0x30`],
+    ]
+  })
   assert.deepEqual(await firingAlerts(Object.fromEntries(series), 25), [
     'SkepMigrationStuck',
     'SkepTableAlmostFull',
   ])
 })
 
-test('reports a table that is full for one address family', async () => {
-  const seriesWith = (ipv4Peers: number): Series => ({
-    'skep_peers{job="skep",instance="h",family="ipv4"}': `${ipv4Peers}+0x30`,
-    'skep_peers{job="skep",instance="h",family="ipv6"}': '0+0x30',
-    'skep_peers_capacity{job="skep",instance="h",family="ipv4"}': '380+0x30',
-    'skep_peers_capacity{job="skep",instance="h",family="ipv6"}': '110+0x30',
-  })
-  assert.deepEqual(await firingAlerts(seriesWith(350), 25), ['SkepTableAlmostFull'])
-  assert.deepEqual(await firingAlerts(seriesWith(330), 25), [])
+test('reports a swarm table or accounting tables that stay nearly full', async () => {
+  for (const problem of ['table_nearly_full', 'accounting_nearly_full']) {
+    const series = { [`skep_health_problems{job="t",instance="h",problem="${problem}"}`]: '1+0x30' }
+    assert.deepEqual(await firingAlerts(series, 25), ['SkepTableAlmostFull'])
+  }
 })
 
 test("reports a node's connection tracking table before it is full, if there are trackers", async () => {

@@ -33,7 +33,8 @@ const SHARED_ANNOUNCES = PRIVATE_CLIENT_ANNOUNCES + 1
 const SHARED_ADDRESS = SHARED_ANNOUNCES + 1
 const LAST_SHARED_ANNOUNCE_MS = SHARED_ADDRESS + 5
 const DROPPED_REFRESHES = LAST_SHARED_ANNOUNCE_MS + 1
-const FIRST_CLIENT = DROPPED_REFRESHES + 1
+const JOINS_OVER_SHARE = DROPPED_REFRESHES + 1
+const FIRST_CLIENT = JOINS_OVER_SHARE + 1
 
 /** The first two words of the peer IDs of `skep bench` and of the k6 scripts. */
 const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(
@@ -91,6 +92,11 @@ export class RequestCounts {
   addDroppedRefresh(): void {
     this.values[DROPPED_REFRESHES]!++
   }
+
+  /** Counts a join that was not stored because its sender has its share of a table that is filling up. */
+  addJoinOverShare(): void {
+    this.values[JOINS_OVER_SHARE]!++
+  }
 }
 
 export type CountsByProtocol = Record<(typeof PROTOCOL_NAMES)[number], Record<OutcomeName, number>>
@@ -108,6 +114,7 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
     scrapes: byProtocol(SCRAPE_REQUEST),
     privateAnnounces: sumAt(all, PRIVATE_ANNOUNCES),
     droppedRefreshes: sumAt(all, DROPPED_REFRESHES),
+    joinsOverShare: sumAt(all, JOINS_OVER_SHARE),
   }
 }
 

@@ -102,7 +102,13 @@ export class AnnouncePipeline {
     this.admission =
       floodThreshold === 0
         ? null
-        : new ChangeAdmission({ store, floodThreshold, maxPendingChanges, seed: seed | 1 })
+        : new ChangeAdmission({
+            store,
+            floodThreshold,
+            maxPendingChanges,
+            seed: seed | 1,
+            requestCounts: this.requestCounts,
+          })
     this.authenticator = new Authenticator(store)
     this.clientFilter = new ClientFilter(store.control)
     this.lonelyPeers = new LonelyPeerIntervals(options.servingState, seed)

@@ -99,13 +99,14 @@ groups:
           description: The previous certificate stays in use until it expires. The replica's status reports what is wrong with the files.
           runbook: docs/kubernetes/runbooks.md#skepcertificateunusable
       - alert: SkepTableAlmostFull
-        expr: max without (family) (skep_peers / skep_peers_capacity) > 0.9
+        # The replicas decide the threshold, by the same rules by which they refuse clients.
+        expr: max by (namespace, job, skep_cluster) (skep_health_problems{problem=~"(table|accounting)_(nearly_)?full"}) > 0
         for: 10m
         labels:
           severity: warning
         annotations:
-          summary: The swarm table of {{ or $labels.pod $labels.instance }} is {{ $value | humanizePercentage }} full
-          description: When the table is full, new peers get a response but are not stored. Raise spec.memory, or restart the replicas one by one with a larger --memory.
+          summary: "A table of {{ with $labels.namespace }}{{ . }}/{{ end }}{{ or $labels.skep_cluster $labels.job }} is full or nearly full"
+          description: A full swarm table stores no new peers, and full accounting tables leave traffic uncounted. Raise spec.memory, or restart the replicas one by one with a larger --memory.
           runbook: docs/kubernetes/runbooks.md#skeptablealmostfull
       - alert: SkepTorrentsUnseeded
         expr: min by (job, namespace, skep_cluster) (min_over_time(skep_torrents_unseeded[5m])) > max by (job, namespace, skep_cluster) (max_over_time(skep_torrents_unseeded[1d] offset 1h))

@@ -24,7 +24,7 @@ export type ShardState = {
   readonly configBehind?: boolean
 }
 
-/** The values of `ReplicaState.fault`: why a replica fails requests that are not the client's fault. */
+/** Values of `ReplicaState.fault`: why a replica fails requests that are not the client's fault. */
 const FAULT_MESSAGES = {
   disk_stalled: (names: string) => `writes to the disk are stalled on ${names}`,
   commits_stalled: (names: string) => `changes are not committed in time on ${names}`,
@@ -37,14 +37,21 @@ const FAULT_MESSAGES = {
     `browsers are refused: the WebSocket limit is reached on ${names}; raise --max-websockets or the open file limit`,
   webtorrent_full: (names: string) => `new browsers are refused: too many WebTorrent peers on ${names}`,
   accounting_full: (names: string) =>
-    `traffic is not credited: the accounting tables are full on ${names}; raise --memory on every replica`,
+    `some users' traffic is not credited: the accounting tables are full on ${names}; raise --memory on every replica`,
   overloaded: (names: string) => `requests are dropped because of a flood or overload on ${names}`,
   requests_failing: (names: string) => `requests have failed in the last 10 s on ${names}`,
 }
-export type ReplicaFault = keyof typeof FAULT_MESSAGES
-
-/** The `ReplicaState.fault` of a replica that fails no requests, but does not see its clients' addresses. */
-export const ADDRESSES_HIDDEN = 'addresses_hidden'
+/** The other values of `ReplicaState.fault`. The replica fails no requests yet. */
+const WARNING_MESSAGES = {
+  table_nearly_full: (names: string) =>
+    `the swarm table is nearly full on ${names}; raise --memory on every replica`,
+  accounting_nearly_full: (names: string) =>
+    `the accounting tables are nearly full for the largest users on ${names}; raise --memory on every replica`,
+  addresses_hidden: (names: string) =>
+    `many clients share a few addresses on ${names}: a proxy or NAT probably hides their own`,
+}
+const REPLICA_FAULT_MESSAGES = { ...FAULT_MESSAGES, ...WARNING_MESSAGES }
+export type ReplicaFault = keyof typeof REPLICA_FAULT_MESSAGES
 
 export const HEALTH_STATES = ['healthy', 'degraded', 'outage', 'unknown'] as const
 
@@ -91,9 +98,7 @@ export const HEALTH_MESSAGES = {
     not_fault_tolerant: () => 'one more failure loses the quorum',
     bad_link: (one: string, other: string, cause: string) => `the link between ${one} and ${other} ${cause}`,
     config_behind: () => 'the latest configuration is not in effect yet',
-    [ADDRESSES_HIDDEN]: (names: string) =>
-      `many clients share a few addresses on ${names}: a proxy or NAT probably hides their own`,
-    ...FAULT_MESSAGES,
+    ...REPLICA_FAULT_MESSAGES,
   },
 }
 
@@ -133,7 +138,7 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       )
         add('not_fault_tolerant')
     }
-    for (const kind of [...Object.keys(FAULT_MESSAGES), ADDRESSES_HIDDEN] as Problem['kind'][]) {
+    for (const kind of Object.keys(REPLICA_FAULT_MESSAGES) as ReplicaFault[]) {
       const affected = replicas.filter(({ reachable, fault }) => reachable && fault === kind)
       if (affected.length > 0) add(kind, affected)
     }
@@ -163,12 +168,17 @@ export function isOutOfService({ serving, diskFailing = false }: ReplicaState): 
 
 /** True if the replica fails requests through no fault of their clients. */
 export function failsRequests({ fault = '' }: ReplicaState): boolean {
-  return fault !== '' && fault !== ADDRESSES_HIDDEN
+  return fault !== '' && !Object.hasOwn(WARNING_MESSAGES, fault)
 }
 
 /** True if the replica cannot commit changes in time, although it may have a lease. */
 export function isStalled({ fault = '' }: ReplicaState): boolean {
   return fault.endsWith('_stalled')
+}
+
+/** True if a fault is about the room in a replicated table, which is the same on all members. */
+export function isTableFault(fault: string): boolean {
+  return /^(table|accounting)_/.test(fault)
 }
 
 /** Returns how many voters may fail in addition to `failed`. It is negative without a quorum. */

@@ -11,6 +11,7 @@ import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import * as change from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import type { RequestCounts } from '../counts.ts'
 import { DecayingCounters } from './decaying-counters.ts'
 import { RateLimiter } from './rate-limiter.ts'
 
@@ -48,6 +49,7 @@ export type AdmissionOptions = {
   /** Capacity of the front end's queue of uncommitted changes. */
   readonly maxPendingChanges: number
   readonly seed: number
+  readonly requestCounts?: RequestCounts
 }
 
 export class ChangeAdmission {
@@ -55,13 +57,15 @@ export class ChangeAdmission {
   private readonly store: Store
   private readonly announcer: Announcer
   private readonly feed: TransferFeed
+  private readonly requestCounts: RequestCounts | undefined
   /** Recent joins per sender. They are an upper bound on its stored peers. */
   private readonly joinsBySender: DecayingCounters
   /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
   maxJoinsPerSender = Number.POSITIVE_INFINITY
 
-  constructor({ store, floodThreshold, maxPendingChanges, seed }: AdmissionOptions) {
+  constructor({ store, floodThreshold, maxPendingChanges, seed, requestCounts }: AdmissionOptions) {
     this.store = store
+    this.requestCounts = requestCounts
     this.announcer = new Announcer(store, seed)
     this.feed = new TransferFeed(store)
     this.rateLimiter = new RateLimiter(floodThreshold, seed, maxPendingChanges * MAX_QUEUE_SHARE_FOR_BURSTS)
@@ -107,7 +111,9 @@ export class ChangeAdmission {
       : rateLimiter.admitAddress(address0, address1, isIpv6, torrent, mustCommit)
     if (!isAdmitted) return notAdmitted
     if (isLeave) return 'commit'
-    return this.admitWithinPeerLimit(words, at, senderKey) ? 'commit' : notAdmitted
+    if (this.admitWithinPeerLimit(words, at, senderKey)) return 'commit'
+    this.requestCounts?.addJoinOverShare()
+    return notAdmitted
   }
 
   /** Counts a possible join. Returns false if it would add a peer beyond its sender's limit. */

@@ -1,14 +1,15 @@
 // Derives a replica's fault, an input of `healthOf`, from what its clients get: how long the oldest change
-// has waited, and which requests have failed through no fault of the client. It reads only existing counters.
+// has waited, and which requests have failed through no fault of the client. It also warns of tables
+// that are about to refuse clients.
 
 import { mapValues } from '@skep/wire/objects.ts'
-import { failsRequests, type ReplicaFault } from '@skep/wire/tracker/health.ts'
+import { failsRequests, isTableFault, type ReplicaFault } from '@skep/wire/tracker/health.ts'
 import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
-import { isAccountingNearlyFull } from '../../swarm/accounting/capacity.ts'
-import type { Store } from '../../swarm/table/store.ts'
+import { NEARLY_FULL_FRACTION, type Store } from '../../swarm/table/store.ts'
+import { AccountingRoom } from './accounting-room.ts'
 
 /** Number of updates, one per second, over which requests are counted. */
 const WINDOW_UPDATES = 10
@@ -26,6 +27,7 @@ const SLOW_SYNC_SECONDS = 0.5
 const UNSTORED_PARTS = ['peers', 'torrents', 'websocket_owners'] as const
 
 export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
+  readonly joinsOverShare: number
   readonly udp: Record<UdpCounter, number>
   readonly http: Record<string, number> | undefined
   readonly webSocket?: Record<string, number> | undefined
@@ -39,6 +41,7 @@ type Facts = {
   readonly recent: Sample
   readonly counters: ResultCounters
   readonly store: Store
+  readonly accountingRoom: AccountingRoom
   readonly status: ReplicaStatus
   readonly failedShare: number
   /** The value of `isStalled` after the previous update. */
@@ -54,6 +57,7 @@ export class ResultMeter {
    * member can serve. It needs no requests to become false.
    */
   isStalled = false
+  private readonly accountingRoom = new AccountingRoom()
   private readonly samples: Sample[] = []
   private readonly failureCountsWhileStarting: number[] = []
 
@@ -87,15 +91,19 @@ export class ResultMeter {
     const recent = mapValues(sample, (total, name) => total - this.samples[0]![name])
     const failed = recent.overloaded + recent.unserved
     this.failedShare = Math.min(1, (failed + recent.unstored) / (failed + recent.served || 1))
+    this.accountingRoom.update(store)
     this.fault = faultOf({
       recent,
       counters,
       store,
+      accountingRoom: this.accountingRoom,
       status,
       failedShare: this.failedShare,
       wasStalled: this.isStalled,
     })
-    const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && !failsRequests(m))
+    const hasHealthyMember = status.members.some(
+      (m) => !m.isLocalReplica && m.serving && (!failsRequests(m) || isTableFault(m.fault)),
+    )
     this.isStalled = isCommitOverdue(status) || (this.hasDiskFault && hasHealthyMember)
   }
 }
@@ -111,6 +119,7 @@ const RULES: readonly ((facts: Facts) => ReplicaFault | null)[] = [
   fullWebTorrentCapacity,
   fullAccounting,
   failingRequests,
+  lackOfRoom,
 ]
 
 /** Returns the fault of the first rule that applies, or '' if none does. */
@@ -137,9 +146,8 @@ function slowDisk({ recent, status, wasStalled }: Facts): ReplicaFault | null {
   return isDiskSlow(recent) && (recent.unserved > 0 || !status.serving || wasStalled) ? 'disk_slow' : null
 }
 
-/** In a nearly full table, the joins of the busiest addresses are shed before they can be refused. */
-function fullTable({ recent, store }: Facts): ReplicaFault | null {
-  return recent.unstored > 0 || (store.isNearlyFull && recent.overloaded > 0) ? 'table_full' : null
+function fullTable({ recent }: Facts): ReplicaFault | null {
+  return recent.unstored + recent.overShare > 0 ? 'table_full' : null
 }
 
 function fullHttpPort({ recent, counters }: Facts): ReplicaFault | null {
@@ -154,14 +162,20 @@ function fullWebTorrentCapacity({ recent }: Facts): ReplicaFault | null {
   return recent.webFull > 0 ? 'webtorrent_full' : null
 }
 
-/** In tables with room, only a passkey that exceeds its share is refused. */
-function fullAccounting({ recent, store }: Facts): ReplicaFault | null {
-  return recent.uncredited > 0 && isAccountingNearlyFull(store) ? 'accounting_full' : null
+function fullAccounting({ recent }: Facts): ReplicaFault | null {
+  return recent.uncredited > 0 ? 'accounting_full' : null
 }
 
 function failingRequests({ recent, failedShare }: Facts): ReplicaFault | null {
   if (failedShare <= MAX_FAILED_SHARE) return null
   return recent.overloaded > recent.unserved ? 'overloaded' : 'requests_failing'
+}
+
+/** These states last for long, so they must not hide other faults. Refused clients may be silent for an hour. */
+function lackOfRoom({ store, accountingRoom }: Facts): ReplicaFault | null {
+  if (accountingRoom.isAbove(store, 1)) return 'accounting_full'
+  if (accountingRoom.isAbove(store, NEARLY_FULL_FRACTION)) return 'accounting_nearly_full'
+  return store.isNearlyFull ? 'table_nearly_full' : null
 }
 
 function isCommitOverdue({ changeWaitMs, requestTimeoutMs }: ReplicaStatus): boolean {
@@ -179,6 +193,7 @@ function sampleOf(counters: ResultCounters, store: Store, status: ReplicaStatus)
     ...requestResultsOf(counters),
     committed: totalOf(announces, ['committed']),
     unstored: UNSTORED_PARTS.reduce((sum, part) => sum + store.readCounter(`${part}_refused_full`), 0),
+    overShare: counters.joinsOverShare,
     // This grows only while the average sync is slow.
     syncExcess: status.totalLogSyncSeconds - status.logSyncCount * SLOW_SYNC_SECONDS,
     webFull: webSocket?.refusedFull ?? 0,

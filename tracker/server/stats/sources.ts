@@ -11,7 +11,6 @@ import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
 import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { fillOf } from '../../swarm/slots/slot-data.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { SharedReplicaState } from '../../threads/state.ts'
@@ -82,7 +81,7 @@ export function readingOf(sources: StatsSources, isServing: boolean, status?: Re
       ? { ipv4: table.ipv4PeerCount, ipv6: table.ipv6PeerCount, webrtc: table.webTorrentPeerCount }
       : {},
     torrents: isServing ? { seeded: table.torrentCount - unseeded, unseeded } : {},
-    ...(isServing && { fill: fillOf(sources.store) }),
+    ...(isServing && { fill: sources.store.fill }),
     commits: { batches: status?.committedBatchCount ?? 0, waitMs: status?.commitLatencySumMs ?? 0 },
     replicaCount: status?.members.length ?? 0,
     shardCount: new ShardRoutes(sources.store).shards().length,

@@ -19,7 +19,7 @@ import { linkMessageOf, localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
 import type { Region } from '../../swarm/table/memory.ts'
-import type { Store } from '../../swarm/table/store.ts'
+import { NEARLY_FULL_FRACTION, type Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import { countersOf, requestCountsOf, responseCountOf, type StatsSources, tableStatsOf } from './sources.ts'
@@ -157,6 +157,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       bytesInUse: BigInt(table.bytesInUse),
       peerDetails: store.limits.details,
       capacityBytes: BigInt(tableCapacityBytes(store)),
+      fill: store.fill,
       memoryBytes: BigInt(store.capacity.memoryMiB * 2 ** 20),
       growthPendingReason: status.nextGrowth.pendingReason,
     },
@@ -276,7 +277,6 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
       settingsConflictOf(new ShardRoutes(sources.store).shards()),
     ].filter((error) => error !== ''),
   ]
-  const table = tableStatsOf(sources)
   if (status.silentMs > 0)
     warnings.push(`${silentThreadMessage(status.silentMs)}, so the Raft state is outdated`)
   if (status.diskFull) warnings.push('the disk is full: changes are rejected until space is freed')
@@ -296,14 +296,10 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
       )
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
-  for (const [label, used, capacity] of [
-    ['torrents', table.torrentCount, table.torrentsCapacity],
-    ['IPv4 peers', table.ipv4PeerCount, table.ipv4PeerCapacity],
-    ['IPv6 and WebTorrent peers', table.ipv6PeerCount + table.webTorrentPeerCount, table.ipv6PeerCapacity],
-  ] as const)
-    if (used > capacity * 0.95)
+  for (const [part, fill] of Object.entries(sources.store.fillByPart))
+    if (fill > NEARLY_FULL_FRACTION)
       warnings.push(
-        `the swarm table is ${used < capacity ? 'nearly ' : ''}full: ${used} of ${capacity} ${label}; restart the replicas one by one with a larger --memory`,
+        `the swarm table has used ${Math.floor(fill * 100)}% of its space for ${part}; restart the replicas one by one with a larger --memory`,
       )
   return warnings
 }

@@ -8,7 +8,7 @@ import { statfs } from 'node:fs/promises'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { mapValues } from '@skep/wire/objects.ts'
-import { ADDRESSES_HIDDEN, HEALTH_MESSAGES } from '@skep/wire/tracker/health.ts'
+import { HEALTH_MESSAGES, isTableFault } from '@skep/wire/tracker/health.ts'
 import { HISTORY_PERIODS, type HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
@@ -122,7 +122,7 @@ export function startTicker(sources: StatsSources) {
   const readThreadStatus = withReadDeadline(replica.status)
   const results = new ResultMeter()
   const hiddenAddresses = new HiddenAddressMeter()
-  const reportedFault = () => results.fault || (hiddenAddresses.sharedAddress && ADDRESSES_HIDDEN)
+  const reportedFault = () => results.fault || (hiddenAddresses.sharedAddress && 'addresses_hidden')
   let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
   const warnOfCopies = createRiseWarner()
   const warnOfRejectedPeers = createRejectedReplicaWarner(log)
@@ -206,7 +206,8 @@ export function startTicker(sources: StatsSources) {
     if (silentMs === 0) statusReadAtMs = monotonicMs()
     // After a freeze of the whole process, the last status is much older than the overdue read.
     const isOutdated = monotonicMs() - statusReadAtMs > status.requestTimeoutMs
-    const fault = results.fault || (isOutdated ? 'commits_stalled' : reportedFault())
+    const mayHideStall = results.fault === '' || isTableFault(results.fault)
+    const fault = isOutdated && mayHideStall ? 'commits_stalled' : reportedFault()
     return {
       ...status,
       silentMs,
@@ -238,10 +239,8 @@ export function startTicker(sources: StatsSources) {
       log.warn(`connection rejected: ${status.lastCopyRejectionReason}`),
     )
     warnOfRejectedPeers(status)
-    if (results.fault === 'table_full' && fault !== 'table_full')
-      log.warn(
-        'the swarm table is full, so new peers are not stored; restart the replicas one by one with a larger --memory',
-      )
+    if (results.fault !== '' && results.fault !== fault && isTableFault(results.fault))
+      log.warn(HEALTH_MESSAGES.problems[results.fault](sources.config.name))
     if (![growthPendingReason, ''].includes(status.nextGrowth.pendingReason))
       log.info(`the capacity does not rise yet: ${status.nextGrowth.pendingReason}`)
     growthPendingReason = status.nextGrowth.pendingReason

@@ -13,7 +13,6 @@ import { toBytes, toWords } from '../../swarm/records/record.ts'
 import { ALL_SLOTS, CONFIG_SHARD, SLOT_COUNT } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard, type ShardInfo, type SlotMove } from '../../swarm/slots/ring/topology.ts'
-import { fillOf } from '../../swarm/slots/slot-data.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { type AdminRequest, type LinkReport, type ReplicaReport, ShardCaller } from '../control/calls.ts'
@@ -210,7 +209,7 @@ export class ShardAdmin {
       peers: BigInt(store.peerCount),
       requestsPerSecond: load?.responsesPerSecond ?? 0,
       replicas,
-      fill: fillOf(store),
+      fill: store.fill,
     }
   }
 

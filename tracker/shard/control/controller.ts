@@ -5,7 +5,7 @@
 import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
-import { capacityOf, fillOf, measureSlots } from '../../swarm/slots/slot-data.ts'
+import { capacityOf, measureSlots } from '../../swarm/slots/slot-data.ts'
 import type { Gossip, ReplicaReport, ResultOf, ShardCall, ShardMethod, ShardResponse } from './calls.ts'
 import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
@@ -141,7 +141,7 @@ export class ShardController {
       members: host.memberStates(),
       torrents: store.torrentCount,
       peers: store.peerCount,
-      fill: fillOf(store),
+      fill: store.fill,
       ...this.loadMeter.rates(),
       outgoing: routes.state().outgoing,
       lastError: isLeader ? (this.tasksByName.get('migration')?.error ?? '') : '',

@@ -19,8 +19,8 @@ import type { CredentialRecord } from '../records/credential.ts'
 import { HAS_PASSKEY_FLAG, hasPortZero, isWebPeer } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { idleBucketsOf } from './account-finder.ts'
-import { sweepAccounts } from './account-sweep.ts'
 import type { AccountPeers } from './account-peers.ts'
+import { sweepAccounts } from './account-sweep.ts'
 import { Accounts } from './accounts.ts'
 import { Announce, isAccountable } from './announce.ts'
 import { TransferFeed } from './feed.ts'
@@ -96,6 +96,7 @@ export class Accounting {
 
   /** Does the periodic work for `stepMs` of cluster time. */
   sweep(stepMs: number): void {
+    this.store.control.accountingCapacity = 0
     this.ledger.dropExpiredSessions(stepMs)
     this.presence.appendRequestedResync()
     sweepAccounts(this, stepMs)

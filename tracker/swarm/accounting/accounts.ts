@@ -10,7 +10,7 @@ import type { Store } from '../table/store.ts'
 import { AccountFinder, idleBucketsOf } from './account-finder.ts'
 import type { AccountPeers } from './account-peers.ts'
 import type { Announce } from './announce.ts'
-import { roomForPasskey } from './capacity.ts'
+import { hasRoomForPasskey, recentCapacityOf } from './capacity.ts'
 import type { PresenceFeed } from './presence.ts'
 import type { SeedTime } from './seed-time.ts'
 
@@ -42,7 +42,7 @@ export class Accounts {
 
   /** Returns null if the table is full, or if the passkey holds its share of all accounts. */
   open(announce: Announce, credential: CredentialRecord): Account | null {
-    return roomForPasskey(this.store, this.table.state.count, credential.peers) > 0
+    return hasRoomForPasskey(recentCapacityOf(this.store), this.table.state.count, credential.peers)
       ? this.insert(announce)
       : null
   }

@@ -2,7 +2,7 @@
 
 import { ACCOUNT, SESSION, TRANSFER } from '../records/accounting.ts'
 import { approximateMemoryBytes } from '../table/layout.ts'
-import { NEARLY_FULL_FRACTION, type Store } from '../table/store.ts'
+import type { Store } from '../table/store.ts'
 import { shrinkingShareOf } from './shrinking-share.ts'
 
 /** The chains of accounts and of sessions, and the forgotten clients, have one word each. */
@@ -21,19 +21,20 @@ export function usableCapacityOf(store: Store): number {
 }
 
 /**
- * Returns how many more sessions or accounts a passkey may open, if it has `ownCount` of all `usedCount`. At
- * least 512 passkeys are needed to fill a table of 16,384 or more.
+ * Returns `usableCapacityOf` as it was earlier in the same second of cluster time, so that a join need not
+ * compute it. State machine only.
  */
-export function roomForPasskey(store: Store, usedCount: number, ownCount: number): number {
-  const capacity = usableCapacityOf(store)
-  const share = shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))
-  return Math.min(capacity - usedCount, share - ownCount)
+export function recentCapacityOf(store: Store): number {
+  return (store.control.accountingCapacity ||= usableCapacityOf(store))
 }
 
-/** True if the accounts or the sessions are nearly used up. Any thread may call it. */
-export function isAccountingNearlyFull(store: Store): boolean {
-  const used = Math.max(store.accounts.state.count, store.sessions.state.count)
-  return used > usableCapacityOf(store) * NEARLY_FULL_FRACTION
+/**
+ * True if a passkey may open another session or account, if it has `ownCount` of all `usedCount`. At least 512
+ * passkeys are needed to fill a `capacity` of 16,384 or more. The health asks the same question.
+ */
+export function hasRoomForPasskey(capacity: number, usedCount: number, ownCount: number): boolean {
+  const share = shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))
+  return usedCount < capacity && ownCount < share
 }
 
 /**

@@ -19,7 +19,7 @@ import type { Store } from '../table/store.ts'
 import { MAX_INTERVALS_WITHOUT_COMMIT } from './account-finder.ts'
 import type { InfoHashFilter } from './accounts.ts'
 import type { Announce } from './announce.ts'
-import { roomForPasskey, sweepShareOf, usableCapacityOf } from './capacity.ts'
+import { hasRoomForPasskey, recentCapacityOf, sweepShareOf } from './capacity.ts'
 import { beginSeeding, continuesSeeding, endSeeding, PEER_LIFETIME_INTERVALS } from './seed-time.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Session } from './sessions.ts'
 
@@ -61,7 +61,11 @@ export class SessionLedger {
     const credit = applyReport(after, announce, {
       blankSession,
       mayOpenSession: () =>
-        roomForPasskey(store, sessions.state.count, this.sessionCountOf(announce.passkey)) > 0,
+        hasRoomForPasskey(
+          recentCapacityOf(store),
+          sessions.state.count,
+          sessionCountOf(store, announce.passkey),
+        ),
       mayHaveBeenForgotten: this.lostSessionSeconds > 0 || store.forgottenClients.mayHave(key),
     })
     credit.seedSeconds = seedSeconds
@@ -91,7 +95,7 @@ export class SessionLedger {
     const { count, highWater } = sessions.state
     if (count === 0) return
     const checks = Math.min(highWater, sweepShareOf(highWater, stepMs))
-    const capacity = usableCapacityOf(store)
+    const capacity = recentCapacityOf(store)
     for (let i = 0; i < checks; i++) {
       const session = sessions.peek((control.sessionSweepCursor + i) % highWater)
       const idleSeconds = timeSeconds - Math.max(session.seenAt, session.changedAt)
@@ -108,7 +112,7 @@ export class SessionLedger {
   private retentionSecondsOf({ passkey, isStopped, isSuperseded }: StoredSession, capacity: number): number {
     const isSpaceShort =
       this.sessions.state.count > capacity * SHORT_ABOVE_FILL ||
-      this.sessionCountOf(passkey) > capacity * SHORT_ABOVE_PASSKEY_FILL
+      sessionCountOf(this.store, passkey) > capacity * SHORT_ABOVE_PASSKEY_FILL
     if (isStopped || isSuperseded)
       return isSpaceShort ? SHORT_ENDED_SESSION_RETENTION_SECONDS : ENDED_SESSION_RETENTION_SECONDS
     return isSpaceShort ? this.maxCommitGapSeconds : UNFINISHED_SESSION_RETENTION_SECONDS
@@ -203,17 +207,18 @@ export class SessionLedger {
     this.sessions.remove(session)
   }
 
-  private sessionCountOf(passkey: number): number {
-    const record = this.store.sessionCounts.peek(slotOfNumber(passkey))
-    return record.passkey === passkey ? record.count : 0
-  }
-
   private addToSessionCount(passkey: number, change: number): void {
     // A revoked passkey opens no more sessions, and its slot may have a new owner.
     if (peekCredential(this.store, passkey) === null) return
-    const count = Math.max(0, this.sessionCountOf(passkey) + change)
+    const count = Math.max(0, sessionCountOf(this.store, passkey) + change)
     const record = this.store.sessionCounts.editAt(slotOfNumber(passkey))
     record.passkey = passkey
     record.count = count
   }
+}
+
+/** Returns the number of sessions of the passkey with this number. Any thread may call it. */
+export function sessionCountOf({ sessionCounts }: Store, passkey: number): number {
+  const record = sessionCounts.peek(slotOfNumber(passkey))
+  return record.passkey === passkey ? record.count : 0
 }

@@ -161,7 +161,11 @@ const FAULTS: Record<string, Fault> = {
     costSeconds: RESTORE_COST_SECONDS,
     strike({ site }, { chunks }) {
       const restored = chunks.flatMap(({ kind, words }) =>
-        kind === 'swarms' ? [words] : kind === 'accounts' ? [Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...words)] : [],
+        kind === 'swarms'
+          ? [words]
+          : kind === 'accounts'
+            ? [Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...words)]
+            : [],
       )
       replaceSwarms(site.applier.tableWriter, () => restored)
     },

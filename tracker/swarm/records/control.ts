@@ -207,5 +207,8 @@ export const CONTROL = defineRecord({
   shardStateBytes: int32,
   /** The seqlock of the slots and of that text. */
   shardSeqlock: int32,
+
+  /** The usable capacity of the accounting tables, or 0 until it is next needed (accounting/capacity.ts). */
+  accountingCapacity: int32,
 })
 export type Control = EditableViewOf<typeof CONTROL>

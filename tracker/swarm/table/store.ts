@@ -46,7 +46,6 @@ import { RecordArray, RecordPool } from './record-array.ts'
 import { RecordRing } from './record-ring.ts'
 import { readSettings, type Settings } from './settings.ts'
 
-const { UNITS_PER_PAGE } = layout
 const { setOf, sizeOfSet } = peerSet
 // Every announce or join uses these fields. V8 does not inline the accessors of views here.
 const TORRENT_WORDS = TORRENT.wordCount
@@ -72,8 +71,8 @@ const {
   activeAccessLists: ACTIVE_LISTS,
 } = CONTROL.offsets
 
-/** Fraction of the capacity above which the table is nearly full. */
-export const NEARLY_FULL_FRACTION = 0.95
+/** A table is nearly full above this fraction of the fill at which it refuses peers. All warnings use it. */
+export const NEARLY_FULL_FRACTION = 0.9
 const COUNTER_OFFSETS_BY_NAME = Object.fromEntries(
   COUNTER_NAMES.map((name, i) => [name, CONTROL.offsets.counters + i]),
 ) as {
@@ -490,15 +489,29 @@ export class Store {
     return this.control.clusterVersion
   }
 
-  /** True if there is little or no space for more torrents or peers. */
+  /**
+   * The used fraction of each allocator that a join needs. A join is refused when one reaches 1. That happens
+   * before the peers reach their capacity, because their pages are partly empty.
+   */
+  get fillByPart(): Record<string, number> {
+    const { control, limits } = this
+    const fillOf = ({ state, capacity }: Pick<Store['extensions'], 'state' | 'capacity'>) =>
+      state.count / capacity
+    return {
+      torrents: control.torrentCount / limits.torrents,
+      'IPv4 peers': fillOf(this.peers4.pageAllocator.pages),
+      'IPv6 and WebTorrent peers': fillOf(this.peers6.pageAllocator.pages),
+      'torrents with IPv6 or WebTorrent peers': fillOf(this.extensions),
+    }
+  }
+
+  /** The highest value of `fillByPart`. */
+  get fill(): number {
+    return Math.max(...Object.values(this.fillByPart))
+  }
+
   get isNearlyFull(): boolean {
-    const { torrents, pages4, pages6 } = this.limits
-    const full = (used: number, capacity: number): boolean => used > capacity * NEARLY_FULL_FRACTION
-    if (full(this.control.torrentCount, torrents)) return true
-    return (
-      full(this.peers4.storedPeerOrTagCount, pages4 * UNITS_PER_PAGE) ||
-      full(this.peers6.storedPeerOrTagCount, pages6 * UNITS_PER_PAGE)
-    )
+    return this.fill > NEARLY_FULL_FRACTION
   }
 
   readAllCounters(): Record<Counter, number> {

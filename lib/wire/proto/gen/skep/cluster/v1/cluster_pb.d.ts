@@ -892,6 +892,7 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
    * table_full, http_full, websockets_full, webtorrent_full, accounting_full, overloaded or requests_failing.
    * Empty if it fails none.
+   * Otherwise, table_nearly_full or accounting_nearly_full warns of such a fault.
    *
    * @generated from field: string fault = 22;
    */
@@ -1065,6 +1066,7 @@ export declare type MemberJson = {
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
    * table_full, http_full, websockets_full, webtorrent_full, accounting_full, overloaded or requests_failing.
    * Empty if it fails none.
+   * Otherwise, table_nearly_full or accounting_nearly_full warns of such a fault.
    *
    * @generated from field: string fault = 22;
    */
@@ -1512,6 +1514,13 @@ export declare type Table = Message<"skep.cluster.v1.Table"> & {
    * @generated from field: string growth_pending_reason = 10;
    */
   growthPendingReason: string;
+
+  /**
+   * As in Shard. New peers are refused at 1, which comes before the capacities above are reached.
+   *
+   * @generated from field: double fill = 11;
+   */
+  fill: number;
 };
 
 /**
@@ -1577,6 +1586,13 @@ export declare type TableJson = {
    * @generated from field: string growth_pending_reason = 10;
    */
   growthPendingReason?: string;
+
+  /**
+   * As in Shard. New peers are refused at 1, which comes before the capacities above are reached.
+   *
+   * @generated from field: double fill = 11;
+   */
+  fill?: number | "NaN" | "Infinity" | "-Infinity";
 };
 
 /**

@@ -1,0 +1,123 @@
+// Tests the faults that need very many clients, against what those clients did.
+// tracker/test/health.slow.test.ts has the others.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
+import { Authenticator } from '../../announce/auth/authenticator.ts'
+import { RequestCounts, sumRequestCounts } from '../../announce/counts.ts'
+import { ChangeAdmission } from '../../announce/ratelimit/admission.ts'
+import { sumCounters } from '../../frontend/udp/socket/counters.ts'
+import type { ReplicaStatus } from '../../replica-thread/status.ts'
+import {
+  bootstrappedStore,
+  SMALL_LIMITS,
+  type TestAnnounce,
+  TestSite,
+} from '../../swarm/accounting/fixtures/site.ts'
+import { settingsEntry } from '../../swarm/entries/entry.ts'
+import { ResultMeter } from './results.ts'
+
+const IDLE_STATUS = {
+  changeWaitMs: 0,
+  diskWaitMs: 0,
+  requestTimeoutMs: 3500,
+  totalLogSyncSeconds: 0,
+  logSyncCount: 0,
+  serving: true,
+  members: [],
+} as Partial<ReplicaStatus> as ReplicaStatus
+
+/** Returns a function that updates a new meter this many times, and returns its fault. */
+function meterOf({ store }: TestSite, webSocket = { refusedFull: 0 }, counts = new RequestCounts()) {
+  const meter = new ResultMeter()
+  return (seconds = 1) => {
+    const counters = { ...sumRequestCounts([counts]), udp: sumCounters([]), http: undefined, webSocket }
+    for (let i = 0; i < seconds; i++) meter.measure(counters, store, IDLE_STATUS, true)
+    assert.equal(meter.isStalled, false)
+    return meter.fault
+  }
+}
+
+test('reports browsers that a full replica refuses, for ten seconds', () => {
+  const webSocket = { refusedFull: 0 }
+  const faultAfter = meterOf(new TestSite(), webSocket)
+  assert.equal(faultAfter(), '')
+  webSocket.refusedFull++
+  assert.deepEqual([faultAfter(10), faultAfter()], ['webtorrent_full', ''])
+})
+
+const JOINS_PER_SECOND = 10
+
+// Clients that restart with a new peer ID leave their sessions behind, so those fill up before the accounts.
+for (const userCount of [1, 3, 40, 600])
+  for (const restartChance of [0, 0.7])
+    test(`warns before a user goes uncounted, and until there is room (${userCount} users, restart chance ${restartChance})`, () => {
+      const site = new TestSite()
+      const random = new Random(userCount)
+      const faultAfter = meterOf(site)
+      site.applier.apply(settingsEntry({ intervalSeconds: 300, intervalMaxSeconds: 300 }))
+      for (let n = 0; n < userCount; n++) site.addPasskey(`user${n}`)
+      const faults: string[] = []
+      let client = {} as TestAnnounce
+      for (let peerId = 1, isCounted = true; isCounted; peerId++) {
+        if (peerId % JOINS_PER_SECOND === 1) {
+          site.advanceSeconds(1)
+          faults.push(faultAfter())
+        }
+        if (peerId === 1 || !random.chance(restartChance))
+          client = { user: `user${random.below(userCount)}`, torrent: peerId % 200, port: peerId }
+        const { up } = site.totalsOf(client.user!)
+        site.announce({ ...client, peerId }, { event: 'started' }, { up: 1 })
+        isCounted = site.totalsOf(client.user!).up === up + 1
+      }
+      assert.equal(faults[Math.floor(faults.length * 0.8)], '')
+      assert.match(faults.at(-2)!, /^accounting_/)
+      assert.equal(faults.find(Boolean), 'accounting_nearly_full')
+      // The refused client stays uncounted, although it does not announce again for a while.
+      assert.deepEqual([faultAfter(), faultAfter(60)], ['accounting_full', 'accounting_full'])
+      site.advanceSeconds(1200)
+      assert.equal(faultAfter(), '')
+    })
+
+/** Each returns the nth of the anonymous peers that fill one part of the table. */
+const FILLERS: Record<string, (n: number) => TestAnnounce> = {
+  'IPv4 peers of large swarms': (n) => ({ torrent: n % 7, port: n }),
+  'IPv4 peers of small swarms': (n) => ({ torrent: n % 250, port: n }),
+  'IPv6 peers': (n) => ({ torrent: n % 7, port: n, address: '2a00::1' }),
+  'torrents with IPv6 peers': (n) => ({ torrent: n, address: '2a00::1' }),
+}
+
+for (const [name, fillerOf] of Object.entries(FILLERS))
+  test(`warns before ${name} fill the table, which is not blamed on a passkey's peer limit`, () => {
+    const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, extensions: 64 }))
+    const faultAfter = meterOf(site)
+    const isStored = (announce: TestAnnounce): boolean => {
+      const { peerCount } = site.store
+      site.announce(announce)
+      return site.store.peerCount > peerCount
+    }
+    site.announce({ user: 'solo', torrent: 255 })
+    const faults = [faultAfter()]
+    for (let n = 1; isStored({ user: null, peerId: n, ...fillerOf(n) }); n++) faults.push(faultAfter())
+    assert.deepEqual([...new Set(faults), faultAfter()], ['', 'table_nearly_full', 'table_full'])
+
+    let firstClient = {} as TestAnnounce
+    let n = faults.length
+    do firstClient = { user: 'solo', peerId: n, ...fillerOf(n++) }
+    while (isStored(firstClient))
+    const authenticator = new Authenticator(site.store)
+    assert.equal(authenticator.resultAfterCommit(site.changeRecordOf(firstClient), 0, false), 'accepted')
+  })
+
+test('reports a passkey whose joins are rejected because it has its share of the swarm table', () => {
+  const site = new TestSite()
+  const requestCounts = new RequestCounts()
+  const faultAfter = meterOf(site, undefined, requestCounts)
+  const limits = { floodThreshold: 1e6, maxPendingChanges: 1e6 }
+  const admission = new ChangeAdmission({ store: site.store, seed: 1, requestCounts, ...limits })
+  admission.maxJoinsPerSender = 0
+  assert.equal(faultAfter(), '')
+  assert.equal(admission.decide(site.changeRecordOf({}), 0, 8, 0, false), 'reject')
+  assert.deepEqual([faultAfter(10), faultAfter()], ['table_full', ''])
+})
