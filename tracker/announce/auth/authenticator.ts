@@ -7,6 +7,7 @@
 // Only front ends check a passkey's expiry. It needs the local clock, and cluster time is not a calendar.
 
 import { randomFillSync } from 'node:crypto'
+import { AccountFinder } from '../../swarm/accounting/account-finder.ts'
 import {
   CredentialLookup,
   readSigningKeys,
@@ -15,7 +16,13 @@ import {
 import { hashPasskeyWords, PASSKEY_HASH_WORDS } from '../../swarm/credentials/passkey-hash.ts'
 import { int32, words } from '../../swarm/records/fields.ts'
 import { defineRecord } from '../../swarm/records/record.ts'
-import { CHANGE_PASSKEY_OFFSET, HAS_PASSKEY_FLAG, hasPortZero, isLeave } from '../../swarm/table/change.ts'
+import {
+  CHANGE_INFO_HASH_OFFSET,
+  CHANGE_PASSKEY_OFFSET,
+  HAS_PASSKEY_FLAG,
+  hasPortZero,
+  isLeave,
+} from '../../swarm/table/change.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { passkeyMac } from './passkey.ts'
@@ -43,6 +50,7 @@ export class Authenticator {
   lastAdmittedCredentialId = 0
   private readonly store: Store
   private readonly credentialLookup: CredentialLookup
+  private readonly accounts: AccountFinder
   private readonly signatureVerifier: SignatureVerifier
   /**
    * Cache of the expected MAC of each passkey by table slot, which grows as needed. The first entry holds
@@ -58,6 +66,7 @@ export class Authenticator {
     this.store = store
     this.unixTimeMs = now
     this.credentialLookup = new CredentialLookup(store)
+    this.accounts = new AccountFinder(store)
     this.signatureVerifier = new SignatureVerifier(store, this.credentialLookup)
     this.refreshClock()
   }
@@ -225,7 +234,11 @@ export class Authenticator {
       return this.passkeyMode === 'required' ? 'missing credential' : 'accepted'
     const { credentialLookup } = this
     if (!credentialLookup.loadByNumber(words[at + CHANGE_PASSKEY_OFFSET]!)) return 'invalid credential'
-    const { maxPeers, peers } = credentialLookup.record
-    return !hasPortZero(word0) && maxPeers !== 0 && peers >= maxPeers ? 'peer limit' : 'accepted'
+    const { maxPeers } = credentialLookup.record
+    if (maxPeers === 0 || hasPortZero(word0)) return 'accepted'
+    // A full table also keeps a peer out of the swarm.
+    return this.accounts.isPeerLimitTaken(words, at + CHANGE_INFO_HASH_OFFSET, maxPeers)
+      ? 'peer limit'
+      : 'accepted'
   }
 }

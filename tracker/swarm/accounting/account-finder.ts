@@ -38,6 +38,21 @@ export class AccountFinder {
     )
   }
 
+  /**
+   * True if other clients of the passkey take all `maxPeers` places in the torrent. The body of the client's
+   * change record is at words[body].
+   */
+  isPeerLimitTaken(words: Int32Array, body: number, maxPeers: number): boolean {
+    const { accounts } = this.store
+    const { passkey, peerId } = CHANGE_BODY.offsets
+    const peerIdHash = hashPeerId(words, body + peerId)
+    const key = this.keyFor(words[body + passkey]!, words, body, peerIdHash)
+    let others = 0
+    for (let index = accounts.findIndex(key); index >= 0; index = accounts.findIndex(key, index))
+      if (accounts.peek(index).peerIdHash !== peerIdHash && ++others === maxPeers) return true
+    return false
+  }
+
   /** Returns the index of a client's account in the torrent whose info_hash is at words[at], or -1. */
   findIndex(passkey: number, words: Int32Array, at: number, peerIdHash: number): number {
     const usualKey = this.keyFor(passkey, words, at, peerIdHash)
