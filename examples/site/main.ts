@@ -1,10 +1,11 @@
 // Connects a private site's database (schema.sql) to Skep. It sends new torrents and changed users, keeps
 // `users`, `peers` and `history` up to date from the feed, and bars users below a ratio. It does not notice
-// deleted rows, so ban a user with the column `banned`. It may be killed at any time.
+// deleted rows, so ban a user with the column `banned`. It skips and logs the rows that Skep rejects.
+// It may be killed at any time.
 // Usage: SKEP_TOKEN=OPERATOR_TOKEN node main.ts site.db http://127.0.0.1:8169 [OTHER_REPLICA...]
 
 import { readFileSync } from 'node:fs'
-import { DatabaseSync } from 'node:sqlite'
+import { DatabaseSync, type SQLOutputValue } from 'node:sqlite'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const MIN_RATIO = 0.5
@@ -13,6 +14,8 @@ const GRACE_BYTES = Number(process.env.GRACE_BYTES ?? 5e9)
 const MAX_PEERS = 3
 const USERS_PER_CALL = 2000
 const TORRENTS_PER_CALL = 50_000
+/** A row may be rejected because of another one, such as a user with the same passkey. */
+const REJECTED_ROW_RETRY_MS = 600_000
 
 /** The API's JSON omits zero values. It has 64-bit numbers as text, and bytes in base64. */
 type Line = {
@@ -26,6 +29,7 @@ type Line = {
   event?: string
   session?: { id: string; peerId: string; address?: string; port?: number; leftBytes?: string }
 }
+type Row = Record<string, SQLOutputValue>
 type Page = { transfers?: Line[]; nextCursor: string; sessions?: Line[]; nextPageToken?: string }
 
 const [file, ...urls] = process.argv.slice(2)
@@ -34,6 +38,8 @@ db.exec(readFileSync(new URL('schema.sql', import.meta.url), 'utf8'))
 const sql = db.createTagStore()
 const insertPeer = db.prepare('REPLACE INTO peers VALUES (?, ?, ?, ?, ?, ?, ?, ?)')
 const insertListed = db.prepare('INSERT INTO listed VALUES (?, ?, ?, ?, ?, ?, ?, ?)')
+/** When each rejected row is sent again, by its JSON. A changed row is thus sent at once. */
+const retryTimes = new Map<string, number>()
 
 await syncUsers()
 await syncTorrents()
@@ -99,7 +105,7 @@ async function syncUsers(): Promise<void> {
   const users = sql.all`SELECT name, passkey, banned, allowed, concat_ws(' ', passkey, banned, allowed) AS state
     FROM (SELECT *, downloaded <= ${GRACE_BYTES} OR uploaded >= downloaded * ${MIN_RATIO} AS allowed FROM users)
     WHERE synced IS NOT state`
-  for (const batch of batchesOf(users, USERS_PER_CALL)) {
+  await sendRows('user', users, USERS_PER_CALL, async (batch) => {
     const json = JSON.stringify(batch)
     // After a kill during the calls, it is unknown what Skep has.
     sql.run`UPDATE users SET synced = NULL WHERE name IN (SELECT value ->> 'name' FROM json_each(${json}))`
@@ -110,20 +116,32 @@ async function syncUsers(): Promise<void> {
     if (rows.length > 0) await call('ImportPasskeys', { rows })
     sql.run`UPDATE users SET synced = value ->> 'state', can_download = value ->> 'allowed'
       FROM json_each(${json}) WHERE name = value ->> 'name'`
-  }
+  })
 }
 
 /** Adds the new torrents to the allow list. */
 async function syncTorrents(): Promise<void> {
-  const hashes = sql.all`SELECT info_hash FROM torrents WHERE synced IS NULL`.map((row) =>
-    String(row.info_hash),
-  )
-  for (const batch of batchesOf(hashes, TORRENTS_PER_CALL)) {
-    const entries = batch.map((hash) => Buffer.from(hash, 'hex').toString('base64'))
+  const torrents = sql.all`SELECT info_hash AS name FROM torrents WHERE synced IS NULL`
+  await sendRows('torrent', torrents, TORRENTS_PER_CALL, async (batch) => {
+    const entries = batch.map(({ name }) => Buffer.from(String(name), 'hex').toString('base64'))
     await call('ChangeAccess', { list: 'ACCESS_LIST_ALLOW', operation: 'ACCESS_OPERATION_ADD', entries })
     sql.run`UPDATE torrents SET synced = 1
-      WHERE info_hash IN (SELECT value FROM json_each(${JSON.stringify(batch)}))`
-  }
+      WHERE info_hash IN (SELECT value ->> 'name' FROM json_each(${JSON.stringify(batch)}))`
+  })
+}
+
+/**
+ * Sends rows in batches. Skep rejects a batch with a bad row as a whole, so such a batch is sent in halves.
+ */
+async function sendRows(kind: string, rows: Row[], size: number, send: (batch: Row[]) => Promise<void>) {
+  const due = rows.filter((row) => (retryTimes.get(JSON.stringify(row)) ?? 0) <= Date.now())
+  for (const batch of batchesOf(due, size))
+    await send(batch).catch((error: Error) => {
+      if (error.cause !== 'invalid_argument') throw error
+      if (batch.length > 1) return sendRows(kind, batch, Math.ceil(batch.length / 2), send)
+      console.error(`skipping the ${kind} ${batch[0]!.name}: ${error.message}`)
+      retryTimes.set(JSON.stringify(batch[0]), Date.now() + REJECTED_ROW_RETRY_MS)
+    })
 }
 
 function ignoreNotFound(error: Error): void {

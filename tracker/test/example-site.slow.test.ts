@@ -41,4 +41,20 @@ test('the example site', async (t) => {
     site.db.exec('UPDATE users SET banned = 0')
     await d.announce(bob)
   })
+
+  await t.test('skips and reports bad rows, and sends them once they are corrected', async () => {
+    const cleo = { infoHash: 'ef'.repeat(20), passkey: 'passkey-cleo' }
+    site.db.exec(`INSERT INTO users (name, passkey, banned) VALUES ('short', 'x', 0), ('copy', 'passkey-bob', 0),
+        ('cleo', '${cleo.passkey}', 0), ('${'n'.repeat(40)}', 'passkey-long', 1), (NULL, 'passkey-null', 0);
+      INSERT INTO torrents (info_hash) VALUES ('abc'), ('${cleo.infoHash}')`)
+    await site.program.waitForLog(/skipping the torrent abc/, WAIT_MS)
+    await site.program.waitForLog(/skipping the user copy: .*already belongs to another name/, WAIT_MS)
+    await d.announce({ ...cleo, event: 'started' })
+    await d.announce({ ...cleo, uploaded: 7 })
+    await until('the transfer', WAIT_MS, () =>
+      site.rows('SELECT name, uploaded FROM users').includes('cleo 7'),
+    )
+    site.db.exec("UPDATE users SET passkey = 'passkey-short' WHERE name = 'short'")
+    await d.announce({ ...cleo, passkey: 'passkey-short' })
+  })
 })
