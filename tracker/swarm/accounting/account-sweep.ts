@@ -26,8 +26,9 @@ type Parts = {
 }
 
 /**
- * Notes the refreshes of seeders, and closes the accounts of departed peers and of revoked passkeys. If passkeys are enabled, it evicts the peers
- * that break their rules. `stepMs` is the cluster time since the last call.
+ * Notes the refreshes of seeders, and closes the accounts of departed peers and of revoked passkeys. If
+ * passkeys are enabled, it evicts the peers that break their rules. `stepMs` is the cluster time since the
+ * last call.
  */
 export function sweepAccounts(parts: Parts, stepMs: number): void {
   const { store, accounts, peers, presence, seedTime } = parts

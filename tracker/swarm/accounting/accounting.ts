@@ -142,7 +142,8 @@ export class Accounting {
       account === null
         ? announce.event === 'stopped'
         : account.totalsHash === announce.totalsHash && idleBucketsOf(store, account) === 0
-    if (hasCredit(credit) || !isRepeat)
+    // After a rollback, an account only seems to have been renewed just now.
+    if (hasCredit(credit) || !isRepeat || credit.mayBeDelivered)
       addUsage(store, credential, {
         downloadedBytes: credit.downloaded,
         uploadedBytes: credit.uploaded,

@@ -55,7 +55,8 @@ export class Accounts {
     renewed.resetCount = credential.resetCount
     if (!isWebPeer(announce.header)) return
     renewed.isWebPeer = true
-    renewed.webKey = Int32Array.of(...announce.address, announce.header >>> 16)
+    renewed.webKeyStart = announce.address
+    renewed.webKeyEnd = announce.header >>> 16
   }
 
   /** Removes the peers of a client that has not announced `stopped`. */
@@ -137,8 +138,6 @@ export class Accounts {
     if (!this.table.isInUse(account) || !isSelected(account.infoHash, 0)) return null
     copyExportedFields(account, exported)
     exported.idleBuckets = idleBucketsOf(this.store, account)
-    exported.webKeyStart = account.webKey
-    exported.webKeyEnd = account.webKey.at(-1)!
     return wordsOf(exported)
   }
 
@@ -154,7 +153,6 @@ export class Accounts {
       if (account === null) return false
       copyExportedFields(exported, account)
       account.renewedBucket = this.store.currentTimeBucket - exported.idleBuckets
-      if (exported.isWebPeer) account.webKey = Int32Array.of(...exported.webKeyStart, exported.webKeyEnd)
       const announce = this.presence.isOn ? this.peers.lastAnnounceOf(account) : null
       if (announce !== null) this.presence.adopt(account, announce)
     }
@@ -214,6 +212,8 @@ const EXPORTED_FIELDS = [
   'peerIdHash',
   'totalsHash',
   'isWebPeer',
+  'webKeyStart',
+  'webKeyEnd',
   'resetCount',
 ] as const
 type ExportedFields = Pick<EditableViewOf<typeof EXPORTED_ACCOUNT>, (typeof EXPORTED_FIELDS)[number]>

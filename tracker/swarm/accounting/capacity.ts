@@ -29,8 +29,8 @@ export function recentCapacityOf(store: Store): number {
 }
 
 /**
- * True if a passkey may open another session or account, if it has `ownCount` of all `usedCount`. At least 512
- * passkeys are needed to fill a `capacity` of 16,384 or more. The health asks the same question.
+ * True if a passkey may open another session or account, if it has `ownCount` of all `usedCount`. At least
+ * 512 passkeys are needed to fill a `capacity` of 16,384 or more. The health asks the same question.
  */
 export function hasRoomForPasskey(capacity: number, usedCount: number, ownCount: number): boolean {
   const share = shrinkingShareOf(capacity, usedCount, Math.max(4, capacity / 4096))

@@ -139,6 +139,31 @@ test('the feed reports a completion once, and seed time only while the client is
   )
 })
 
+test("an idle seeder's time arrives with its `expired` line, also if its refreshes span more than a day", () => {
+  const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, details: true }))
+  const { feed, presence } = site.applier.tableWriter.accounting
+  const wait = (seconds: number): void => {
+    site.store.control.timeMs += (seconds - 2) * 1000
+    site.advanceSeconds(2)
+  }
+  site.applier.apply(settingsEntry({ intervalMaxSeconds: 86_400, presence: true }))
+  site.receive({ ...START, left: 0 })
+  for (let i = 0; i < 5; i++) {
+    wait(20_000)
+    assert.equal(site.receive({ left: 0 }), 'refresh')
+  }
+  for (const seconds of [2, 180_000, 2]) wait(seconds)
+  assert.deepEqual(
+    feed.read(0, 9).map(({ seedSeconds }) => seedSeconds),
+    [40_000, 40_000, 20_000],
+  )
+  assert.partialDeepStrictEqual(presence.readLine(presence.length - 1), {
+    presence: { event: 'expired' },
+    nextTransfer: 2,
+    hasTransfer: true,
+  })
+})
+
 test('one peer ID is listed once, wherever it announces from, and revocation removes it', () => {
   for (const user of ['ada', 'solo']) {
     const site = new TestSite()

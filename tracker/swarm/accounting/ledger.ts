@@ -20,7 +20,13 @@ import { MAX_INTERVALS_WITHOUT_COMMIT } from './account-finder.ts'
 import type { InfoHashFilter } from './accounts.ts'
 import type { Announce } from './announce.ts'
 import { hasRoomForPasskey, recentCapacityOf, sweepShareOf } from './capacity.ts'
-import { beginSeeding, continuesSeeding, endSeeding, PEER_LIFETIME_INTERVALS } from './seed-time.ts'
+import {
+  beginSeeding,
+  continuesSeeding,
+  endSeeding,
+  isSeeding,
+  PEER_LIFETIME_INTERVALS,
+} from './seed-time.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Session } from './sessions.ts'
 
 /** How long the session of a silent client is retained. */
@@ -55,7 +61,7 @@ export class SessionLedger {
     const after: Session[] = [...before]
     const seedSeconds = endSeeding(
       store,
-      before.find(({ isSeeding }) => isSeeding),
+      before.find(isSeeding),
       wasInSwarm && continuesSeeding(announce) ? announce.now : null,
     )
     const credit = applyReport(after, announce, {
@@ -69,7 +75,7 @@ export class SessionLedger {
       mayHaveBeenForgotten: this.lostSessionSeconds > 0 || store.forgottenClients.mayHave(key),
     })
     credit.seedSeconds = seedSeconds
-    beginSeeding(after, announce)
+    if (announce.left === 0 && announce.event !== 'stopped') beginSeeding(after, announce.now)
     // The rules have edited the stored sessions in place. They may also have replaced one, or opened one.
     for (const session of before) if (!after.includes(session)) this.removeSession(session)
     if (after.includes(blankSession)) this.insertSession(blankSession)
@@ -144,8 +150,6 @@ export class SessionLedger {
       // The feed may have delivered its pending seed time.
       endSeeding(store, session, null)
     }
-    // Counting resumes with a client's next committed announce, so that must not be a refresh.
-    for (const account of store.accounts.recordsInUse()) store.accounts.edit(account).totalsHash = 0
   }
 
   /**

@@ -30,7 +30,9 @@ const V2_OFFSET = 100
 
 /** A client with a torrent of its own. Every third one is hybrid. */
 class Client {
-  /** The time between consecutive announces as a seeder within a run, which is all that a tracker can know. */
+  /**
+   * The time between consecutive announces as a seeder within a run, which is all that a tracker can know.
+   */
   trueSeconds = 0
   /** The time that may be missing, because a stretch of seeding has ended with a refresh. */
   toleranceSeconds = 0

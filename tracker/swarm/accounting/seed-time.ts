@@ -1,12 +1,12 @@
-// Decides the seed time of a passkey's client, which is the time from each of its announces as a seeder to the
-// next one. Only the state machine uses it.
+// Decides the seed time of a passkey's client, which is the time from each of its announces as a seeder to
+// the next one. Only the state machine uses it.
 //
 // An idle seeder's announces are refreshes, which only renew the time bucket of its peer. The sweep over the
-// accounts notes each of them in the client's session. That time is *pending* until the client's next committed
-// announce, or until its account expires. It needs no commit and no line in the feed of its own.
+// accounts notes each of them in the client's session. That time is *pending* until the client's next
+// committed announce, or until its account expires. It needs no commit and no line in the feed of its own.
 //
-// One session of a client holds the time up to which it is counted. A second address family, the second swarm of
-// a hybrid torrent and a repeated announce therefore add nothing.
+// One session of a client holds the time up to which it is counted. A second address family, the second swarm
+// of a hybrid torrent and a repeated announce therefore add nothing.
 
 import { findCredential } from '../credentials/credentials.ts'
 import { type Account, MAX_PENDING_SEED_SECONDS, SESSION_KEY } from '../records/accounting.ts'
@@ -49,21 +49,28 @@ export class SeedTime {
     if (ageBuckets === null) return false
     if (ageBuckets >= store.bucketsSince(account.notedBucket) || !this.mayCredit(account)) return true
     store.accounts.edit(account).notedBucket = store.currentTimeBucket - ageBuckets
-    const session = store.control.passkeys === 'off' ? undefined : this.seedingSessionOf(account)
     // The start of the bucket is never later than the refresh.
     const refreshedAt = ((Math.floor(store.timeMs / TIME_BUCKET_MS) - ageBuckets) * TIME_BUCKET_MS) / 1000
-    if (session === undefined || refreshedAt <= session.seenAt) return true
-    const seconds = seedSecondsUntil(store, session, refreshedAt)
+    if (store.control.passkeys !== 'off') this.extendSeeding(account, refreshedAt)
+    return true
+  }
+
+  private extendSeeding(account: Account, refreshedAt: number): void {
+    const sessions = this.sessionsOf(account)
+    if (sessions.some(({ seenAt }) => seenAt >= refreshedAt)) return
+    const session = sessions.find(isSeeding)
+    // A rollback has ended the seeding, or the client has left one swarm of a hybrid torrent.
+    if (session === undefined) return void beginSeeding(sessions, this.store.timeSeconds)
+    const seconds = seedSecondsUntil(this.store, session, refreshedAt)
     const fits = seconds <= MAX_PENDING_SEED_SECONDS
     session.seenAt = refreshedAt
     session.pendingSeedSeconds = fits ? seconds : 0
     if (!fits) this.appendTransfer(account, seconds)
-    return true
   }
 
   /** Ends the seeding of a client that has left without an announce. Returns the seconds to credit. */
   end(account: Account): number {
-    return endSeeding(this.store, this.seedingSessionOf(account), null)
+    return endSeeding(this.store, this.sessionsOf(account).find(isSeeding), null)
   }
 
   /** Credits seed time that no announce carries. */
@@ -73,16 +80,15 @@ export class SeedTime {
       this.feed.append(credential, this.sessionInfoHashOf(account), seedTimeCredit(seedSeconds))
   }
 
-  /** Returns undefined for a revoked passkey, which gets no more credits. */
-  private seedingSessionOf(account: Account): Session | undefined {
+  /** Returns none for a revoked passkey, which gets no more credits. */
+  private sessionsOf(account: Account): Session[] {
     const { sessions } = this.store
     const key = this.sessionKey
-    if (findCredential(this.store, account.passkey) === null) return undefined
+    if (findCredential(this.store, account.passkey) === null) return []
     key.passkey = account.passkey
     key.infoHash = this.sessionInfoHashOf(account)
     key.peerIdHash = account.peerIdHash
-    const session = sessions.findAll(key).find(({ isSeeding }) => isSeeding)
-    return session && sessions.edit(session)
+    return sessions.findAll(key).map((session) => sessions.edit(session))
   }
 
   private sessionInfoHashOf({ infoHash }: Account): Int32Array {
@@ -91,16 +97,19 @@ export class SeedTime {
 }
 
 /**
- * True if a client that was a seeder at its previous announce has seeded until this one. Otherwise it may have
- * quit or lost its data at any time in between.
+ * True if a client that was a seeder at its previous announce has seeded until this one. Otherwise it may
+ * have quit or lost its data at any time in between.
  */
 export function continuesSeeding({ event, left }: Report): boolean {
   return left === 0 && event !== 'started'
 }
 
-/** Starts to count from a committed announce on, if it is a seeder's. Call `endSeeding` first. */
-export function beginSeeding(sessions: readonly Session[], { event, left, now }: Report): void {
-  if (left > 0 || event === 'stopped') return
+export function isSeeding(session: Session): boolean {
+  return session.isSeeding
+}
+
+/** Starts to count in one of a client's sessions. None of them may be seeding. */
+export function beginSeeding(sessions: readonly Session[], now: number): void {
   // An ended session is dropped sooner, and its pending time with it.
   let latest = sessions.at(-1)
   for (const session of sessions)
@@ -111,8 +120,8 @@ export function beginSeeding(sessions: readonly Session[], { event, left, now }:
 }
 
 /**
- * Stops counting, and returns the seconds to credit. They include the time up to `seededUntil`, or else end at
- * the last noted announce.
+ * Stops counting, and returns the seconds to credit. They include the time up to `seededUntil`, or else end
+ * at the last noted announce.
  */
 export function endSeeding(store: Store, session: Session | undefined, seededUntil: number | null): number {
   if (session === undefined) return 0

@@ -57,7 +57,9 @@ export type Credit = ByteTotals & {
   completed: boolean
   /** Why reported bytes were ignored, or null. A `stale` report is covered by a later one. */
   ignoredBecause: 'stale' | 'implausible' | 'full' | null
-  /** True if its session was rolled back, so that the feed may have delivered all but its seed time before. */
+  /**
+   * True if its session was rolled back, so that the feed may have delivered all but its seed time before.
+   */
   mayBeDelivered?: boolean
 }
 

@@ -100,7 +100,7 @@ function findWebPeer(store: Store, k: number, account: Account, seeder: boolean)
   const { peers6, extensionRecords } = store
   const e = account.isWebPeer ? store.extensionOffsetOf(k) : -1
   if (e < 0) return -1
-  peers6.lookupKeyWords.set(account.webKey)
+  peers6.lookupKeyWords.set([...account.webKeyStart, account.webKeyEnd])
   return peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
 }
 

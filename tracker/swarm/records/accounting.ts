@@ -58,10 +58,11 @@ export const ACCOUNT = defineRecord({
   /** The passkey's `resetCount` at that time. */
   resetCount: bits(8),
   isWebPeer: flag,
+  /** Finds a browser in its swarm: the last 18 bytes of its peer_id. */
+  webKeyStart: words(4),
+  webKeyEnd: bits(16),
   /** A later time bucket in the client's peer is that of a refresh which its session does not know yet. */
   notedBucket: bits(16),
-  /** Finds a browser in its swarm: the last 18 bytes of its peer_id. */
-  webKey: words(5),
   /** What the site was last told, while presence is on. */
   lastLine: apart(PRESENCE_LINE),
 })
@@ -125,7 +126,9 @@ export const SESSION_STATE = defineRecord({
    * The number of `started` announces without totals that were either duplicates or began another session.
    */
   spareStarts: bits(8),
-  /** The client was a seeder at `seenAt`. At most one session of a client has it (accounting/seed-time.ts). */
+  /**
+   * The client was a seeder at `seenAt`. At most one session of a client has it (accounting/seed-time.ts).
+   */
   isSeeding: flag,
   /** The seed time up to `seenAt` that has not been credited yet. */
   pendingSeedSeconds: bits(PENDING_SEED_BITS),
