@@ -28,6 +28,7 @@ import { MATRIX_HOST_COUNT, testFailureMatrix } from './matrix.ts'
 import { borrowHostPair, type Part } from './part.ts'
 import { passkeyHostCount, testPasskeys } from './passkeys.ts'
 import { installProxies, PROXY_HOST_COUNT, testReverseProxies } from './proxies.ts'
+import { SEED_TIME_HOST_COUNT, testSeedTime } from './seed-time.ts'
 import { siteHostCount, testSite } from './site.ts'
 
 const EXTERNAL_TRACKER_TIMEOUT_MS = 120_000
@@ -38,7 +39,7 @@ type Options = { tracker?: string; install: boolean }
 
 const command = suiteCommand(
   'clients',
-  'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey, site, proxy and LAN tests need root.',
+  'Test the tracker with aria2, Transmission, qBittorrent, rtorrent and libtorrent. The cluster, failure, passkey, site, seed time, proxy and LAN tests need root.',
 )
   .option('--no-install', 'Do not install missing clients.')
   .option('--tracker <command>', 'Test another tracker on UDP port 6969, for comparison.')
@@ -91,6 +92,7 @@ const hostCounts = {
   cluster: hostsNeeded(clients.length),
   passkeys: passkeyHostCount(clients.length),
   site: siteHostCount(clients.length),
+  seedTime: SEED_TIME_HOST_COUNT,
   lan: LAN_HOST_COUNT,
   proxies: PROXY_HOST_COUNT,
 }
@@ -134,6 +136,7 @@ else
         testLan(newPart('lan'))
       })
     })
-    // The matrix mostly waits.
+    // These two mostly wait.
+    testSeedTime(newPart('seedTime'))
     testFailureMatrix(newPart('failures'))
   })

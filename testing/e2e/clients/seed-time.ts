@@ -1,0 +1,103 @@
+// Compares the seed time in the feed with what Transmission and libtorrent did. Each seeds an idle torrent,
+// and is shut down, killed and restarted. Their announces pass through a proxy that records them.
+
+import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { mkdirSync } from 'node:fs'
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
+import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
+import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
+import { summarize } from '@skep/testing/harness/scenarios.ts'
+import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
+import { until } from '@skep/testing/harness/wait.ts'
+import type { ReadTransfersResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { type Client, startClient } from './drivers/programs.ts'
+import { type Part, useCluster } from './part.ts'
+
+const CLIENT_NAMES = ['transmission', 'libtorrent']
+export const SEED_TIME_HOST_COUNT = 1 + CLIENT_NAMES.length
+/** An idle seeder's announce is committed only after 90 s, so a run has only refreshes. */
+const INTERVAL_FLAGS = ['--interval=15s', '--interval-max=60s', '--interval-min=5s']
+const RUN_MS = 80_000
+const PAUSE_MS = 20_000
+const TIMEOUT_MS = 240_000
+/** The signal that ends each run. */
+const SIGNALS = ['SIGTERM', 'SIGKILL', 'SIGTERM'] as const
+/** The tracker rounds the time of a refresh down by up to this much. */
+const BUCKET_SECONDS = 16
+/** The tracker's time of an announce may differ from the proxy's by this much. */
+const SKEW_SECONDS = 2
+
+type SeenAnnounce = { readonly seconds: number; readonly event: string | null }
+
+export function testSeedTime(part: Part): void {
+  describe('seed time', { concurrency: true }, () => {
+    const { replicas } = useCluster(part, 1, { extraFlags: ['--passkeys=required', ...INTERVAL_FLAGS] })
+    for (const [i, client] of part.clients.filter(({ name }) => CLIENT_NAMES.includes(name)).entries())
+      test(`${client.name} is credited up to its last announce before each restart`, (t) =>
+        seedAndRestart(t, client, part.hosts[1 + i]!, join(part.folder, client.name), replicas.all[0]!))
+  })
+}
+
+async function seedAndRestart(t: TestContext, client: Client, host: Host, folder: string, tracker: Replica) {
+  const { name } = client
+  const announces: SeenAnnounce[] = []
+  const proxyUrl = await startProxy(t, tracker, announces)
+  const { text: passkey } = await tracker.control<{ text: string }>('AddPasskey', { name })
+  const task = { host, content: folder, torrent: `${folder}.torrent`, port: 7001, seeding: true }
+  mkdirSync(folder, { recursive: true })
+  const content = await makeContent(join(folder, name), name, 1 << 20, 9000)
+  writeTorrent(task.torrent, content, [`${proxyUrl}/t/${passkey}/announce`])
+
+  let [ranSeconds, announcedSeconds, stopCount] = [0, 0, 0]
+  for (const [i, signal] of SIGNALS.entries()) {
+    // transmission-cli does not announce a torrent that it has loaded from its resume file.
+    const program = startClient(client, { ...task, home: `${folder}-home-${i}` })
+    t.after(() => program.stop())
+    await program.until('the client announces as a seeder', TIMEOUT_MS, () => announces.length > 0)
+    await sleep(RUN_MS)
+    const endedAt = performance.now() / 1000
+    program.kill(signal)
+    await program.exited
+    await sleep(PAUSE_MS)
+    const run = announces.splice(0)
+    ranSeconds += endedAt - run[0]!.seconds
+    announcedSeconds += run.at(-1)!.seconds - run[0]!.seconds
+    stopCount += Number(run.at(-1)!.event === 'stopped')
+  }
+  await until('the last peer has expired', TIMEOUT_MS, async () => {
+    const { passkey } = await tracker.control<{ passkey: { peers?: number } }>('GetPasskey', { name })
+    return !passkey.peers
+  })
+
+  const { transfers = [] } = await tracker.control<ReadTransfersResponseJson>('ReadTransfers')
+  const credited = transfers.reduce(
+    (sum, line) => sum + (line.name === name ? (line.seedSeconds ?? 0) : 0),
+    0,
+  )
+  const summary =
+    `seeded for ${ranSeconds.toFixed(0)} s, announced for ${announcedSeconds.toFixed(0)} s, credited with ` +
+    `${credited} s; ${stopCount} of ${SIGNALS.length} runs ended with stopped`
+  summarize(t, summary)
+  const skew = SIGNALS.length * SKEW_SECONDS
+  assert.ok(credited <= announcedSeconds + skew, summary)
+  assert.ok(credited >= announcedSeconds - skew - (SIGNALS.length - stopCount) * BUCKET_SECONDS, summary)
+}
+
+/** Passes requests on to the tracker, and adds a seeder's announces to `announces`. Resolves with its URL. */
+async function startProxy(t: TestContext, { address, httpPort }: Replica, announces: SeenAnnounce[]) {
+  const proxy = createServer(async ({ url }, response) => {
+    const query = new URLSearchParams(url!.split('?')[1])
+    if (query.get('left') === '0')
+      announces.push({ seconds: performance.now() / 1000, event: query.get('event') })
+    const forwarded = await fetch(`http://${address}:${httpPort}${url}`)
+    response.writeHead(forwarded.status).end(await forwarded.bytes())
+  })
+  await once(proxy.listen(0, HUB_IPV4_ADDRESS), 'listening')
+  t.after(() => proxy.close())
+  return `http://${HUB_IPV4_ADDRESS}:${(proxy.address() as AddressInfo).port}`
+}
