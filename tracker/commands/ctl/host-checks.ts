@@ -86,7 +86,8 @@ export function conntrackFinding(count: number | null, limit: number | null): Do
   // An exemption with `notrack` would break DNAT, and with it Kubernetes Services and published Docker ports.
   const fix =
     'raise net.netfilter.nf_conntrack_max on the host (docs/performance/sizing.md#connection-tracking)'
-  if (count > limit * 0.8)
+  // The alert SkepConntrackAlmostFull has the same threshold.
+  if (count > limit * 0.75)
     return failureFinding(`${message}: the kernel will soon drop packets from new clients`, fix)
   if (count > 0 && limit < MIN_CONNTRACK_TABLE_SIZE)
     return warningFinding(`${message}: each client uses an entry for up to two minutes`, fix)

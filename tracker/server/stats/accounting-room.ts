@@ -1,5 +1,5 @@
-// Tells whether the accounting tables have room for every passkey. A passkey's share shrinks as the tables fill,
-// so the largest passkey is refused first, and the fill of the tables alone does not show when.
+// Tells whether the accounting tables have room for every passkey. A passkey's share shrinks as the tables
+// fill, so the largest passkey is refused first, and the fill of the tables alone does not show when.
 
 import { hasRoomForPasskey, usableCapacityOf } from '../../swarm/accounting/capacity.ts'
 import { sessionCountOf } from '../../swarm/accounting/ledger.ts'

@@ -495,7 +495,7 @@ export class Store {
    */
   get fillByPart(): Record<string, number> {
     const { control, limits } = this
-    const fillOf = ({ state, capacity }: Pick<Store['extensions'], 'state' | 'capacity'>) =>
+    const fillOf = ({ state, capacity }: { state: { count: number }; capacity: number }) =>
       state.count / capacity
     return {
       torrents: control.torrentCount / limits.torrents,
