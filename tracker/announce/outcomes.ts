@@ -25,6 +25,7 @@ export const OUTCOME_HELP = {
   shutting_down: 'Arrived while the replica was stopping',
   commit_unknown: 'Was not committed in time, but may still take effect',
   config_outdated: 'Would have been rejected, but shard 0 may have granted access that this shard lacks',
+  allow_list_outdated: 'Named a torrent that is not on the allow list, which a restore has made outdated',
 } as const
 
 export type OutcomeName = keyof typeof OUTCOME_HELP
@@ -50,6 +51,7 @@ export const EXPIRED = 15
 export const SHUTTING_DOWN = 16
 export const COMMIT_UNKNOWN = 17
 export const CONFIG_OUTDATED = 18
+export const ALLOW_LIST_OUTDATED = 19
 
 export type Success = typeof SERVED | typeof COMMITTED | typeof SHED
 type PermanentFailure =
@@ -70,6 +72,7 @@ type TemporaryFailure =
   | typeof SHUTTING_DOWN
   | typeof COMMIT_UNKNOWN
   | typeof CONFIG_OUTDATED
+  | typeof ALLOW_LIST_OUTDATED
 export type Outcome = Success | PermanentFailure | TemporaryFailure
 /** What the pipeline returns: an outcome, or one of the steps below. */
 export type PipelineResult =
@@ -100,6 +103,11 @@ export function isTemporaryFailure(outcome: Outcome): boolean {
   return outcome >= RATE_LIMITED
 }
 
+/** True for a temporary failure that usually ends within seconds, and that no person needs to know of. */
+export function isBriefFailure(outcome: Outcome): boolean {
+  return isTemporaryFailure(outcome) && outcome !== CANNOT_STORE && outcome !== ALLOW_LIST_OUTDATED
+}
+
 /** The failure messages that need no details of the request. */
 export const FAILURE_MESSAGES: Readonly<Record<number, string>> = {
   [NO_CLIENT_ADDRESS]: 'the proxy in front of this tracker did not send the client address (X-Forwarded-For)',
@@ -115,4 +123,6 @@ export const FAILURE_MESSAGES: Readonly<Record<number, string>> = {
   [SHUTTING_DOWN]: 'tracker is stopping',
   [COMMIT_UNKNOWN]: 'tracker could not store this in time',
   [CONFIG_OUTDATED]: 'tracker cannot check your access now, try again',
+  // Cleanup tools delete a torrent whose message has words such as "unregistered", "unknown" or "not found".
+  [ALLOW_LIST_OUTDATED]: 'tracker is waiting for its list of torrents after a restore, keep seeding',
 }

@@ -17,7 +17,9 @@ import type { Control } from '../swarm/records/control.ts'
 import { CONFIG_SHARD } from '../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { findShard } from '../swarm/slots/ring/topology.ts'
+import { isOnDenyList } from '../swarm/table/access.ts'
 import * as addresses from '../swarm/table/address.ts'
+import { allowListGraceHoursOf } from '../swarm/table/allow-list-grace.ts'
 import * as change from '../swarm/table/change.ts'
 import { ClientFilter, hasClientLists } from '../swarm/table/client-lists.ts'
 import type { DeniedNetworks } from '../swarm/table/networks.ts'
@@ -237,7 +239,7 @@ export class AnnouncePipeline {
     // The slot may have moved while its swarm was read.
     if (slot >= 0 && !routes.serves(slot)) return FORWARD
 
-    if (decision === 'denied') return this.deny(outcomes.DENIED_TORRENT)
+    if (decision === 'denied') return this.denyTorrent(request)
     if (decision === 'refresh') this.queuePeerRefresh(announcer.encodedPeerRefresh)
     else if (decision === 'read conflict' && request.mayRetryRead) return RETRY_READ
     else if (decision !== 'no update') return this.admitChange(request)
@@ -278,7 +280,7 @@ export class AnnouncePipeline {
     if (commitResult === REFUSED) return outcomes.CANNOT_STORE
     if (commitResult !== APPLIED) return outcomes.COMMIT_UNKNOWN
     // The access lists and passkeys of this replica may have been out of date before the commit.
-    if (announcer.isTorrentDenied(words, at)) return this.deny(outcomes.DENIED_TORRENT)
+    if (announcer.isTorrentDenied(words, at)) return this.denyTorrent(request)
     const isRead = this.selectPeers(request)
     if (!this.routes.servesInfoHash(words, at + CHANGE_INFO_HASH_OFFSET)) return FORWARD
     if (!isRead) return RETRY_READ
@@ -393,6 +395,13 @@ export class AnnouncePipeline {
   private unauthorized(reason: AuthFailure): Outcome {
     this.lastAuthFailure = reason
     return this.deny(outcomes.UNAUTHORIZED)
+  }
+
+  private denyTorrent({ words, at }: AnnounceRequest): Outcome {
+    const { store } = this.options
+    const mayBeNewer =
+      allowListGraceHoursOf(store) > 0 && !isOnDenyList(store, words, at + CHANGE_INFO_HASH_OFFSET)
+    return mayBeNewer ? outcomes.ALLOW_LIST_OUTDATED : this.deny(outcomes.DENIED_TORRENT)
   }
 
   /** Returns a permanent failure, unless shard 0 may have granted access that this shard does not know of. */

@@ -18,6 +18,7 @@ import { emptyClusterFor, importBackup, type NewCluster, type RenewablePart } fr
 import { type BackupHeader, RECORD_WORDS } from '../swarm/backup/records.ts'
 import { toWords } from '../swarm/records/record.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
+import { beginAllowListGrace } from '../swarm/table/allow-list-grace.ts'
 import { describeMissingShards, openBackupFile, verifyBackupFile } from './backup-file.ts'
 import type { ReplicaOptions } from './messages.ts'
 
@@ -94,6 +95,7 @@ export async function loadBackupFile(
       // Clients have announced since the backup, and a consumer of the old feed may have those bytes. This
       // also records that sessions are lost, which covers the omitted ones.
       cluster.table.accounting.ledger.recordRollback()
+      beginAllowListGrace(cluster.table.store)
       return { ...cluster, index: header.index }
     }
   throw new Error(

@@ -176,9 +176,12 @@ async function changeInfoHashList(
     if (operation === 'clear') steps.unshift(['deactivate', NO_HASHES])
   }
   for (const [i, [step, words]] of steps.entries()) {
+    const endsReplacement = operation === 'replace' && i === steps.length - 1
     const result: AdminChangeResult =
       access.accessListStatus(store, list).revision === revision + i
-        ? await commitEntry(accessListChangeEntry(list, step, revision + i + 1, toBytes(words)))
+        ? await commitEntry(
+            accessListChangeEntry(list, step, revision + i + 1, toBytes(words), endsReplacement),
+          )
         : { kind: 'conflict', reason: 'the list was changed meanwhile' }
     if (result.kind === 'done') continue
     // The list is no longer empty, so a repeated `add` leaves it off.

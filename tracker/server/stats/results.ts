@@ -171,7 +171,9 @@ function failingRequests({ recent, failedShare }: Facts): ReplicaFault | null {
   return recent.overloaded > recent.unserved ? 'overloaded' : 'requests_failing'
 }
 
-/** These states last for long, so they must not hide other faults. Refused clients may be silent for an hour. */
+/**
+ * These states last for long, so they must not hide other faults. Refused clients may be silent for an hour.
+ */
 function lackOfRoom({ store, accountingRoom }: Facts): ReplicaFault | null {
   if (accountingRoom.isAbove(store, 1)) return 'accounting_full'
   if (accountingRoom.isAbove(store, NEARLY_FULL_FRACTION)) return 'accounting_nearly_full'
@@ -215,6 +217,7 @@ export function requestResultsOf({ announces, scrapes, udp }: ResultCounters) {
       'denied_network',
       'denied_address',
       'denied_torrent',
+      'allow_list_outdated',
       'unauthorized',
       'rate_limited',
       'peer_limit',

@@ -3,6 +3,7 @@
 // authenticated status.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
+import { formatCount } from '@skep/wire/format.ts'
 import {
   type MemberSchema,
   Role,
@@ -18,6 +19,7 @@ import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts
 import { linkMessageOf, localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { settingsConflictOf } from '../../swarm/slots/ring/topology.ts'
+import { allowListGraceHoursOf } from '../../swarm/table/allow-list-grace.ts'
 import type { Region } from '../../swarm/table/memory.ts'
 import { NEARLY_FULL_FRACTION, type Store } from '../../swarm/table/store.ts'
 import { monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts'
@@ -296,6 +298,11 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
       )
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
+  const graceHours = allowListGraceHoursOf(sources.store)
+  if (graceHours > 0)
+    warnings.push(
+      `the allow list is from before a restore, so unlisted torrents get a temporary failure for up to ${formatCount(graceHours, 'hour')}; load the current list with skep ctl access allow replace`,
+    )
   for (const [part, fill] of Object.entries(sources.store.fillByPart))
     if (fill > NEARLY_FULL_FRACTION)
       warnings.push(

@@ -248,10 +248,16 @@ export function accessListChangeEntry(
   operation: AccessOperation,
   revision: number,
   hashes: Uint8Array,
+  endsReplacement = operation === 'replace',
 ): Uint8Array {
   if (hashes.length % 20 !== 0)
     throw new RangeError(`the info_hash list has ${hashes.length} bytes, which is not a multiple of 20`)
-  return encodeEntry(ACCESS_LIST_ENTRY_KIND, LIST_ENTRY, { list, operation, revision }, hashes)
+  return encodeEntry(
+    ACCESS_LIST_ENTRY_KIND,
+    LIST_ENTRY,
+    { list, operation, endsReplacement, revision },
+    hashes,
+  )
 }
 
 /**

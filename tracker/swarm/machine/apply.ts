@@ -62,6 +62,7 @@ import { ShardRoutes } from '../slots/ring/routes.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
 import { RestoreStaging } from '../snapshot/staging.ts'
 import { type AccessList, changeAccessList } from '../table/access.ts'
+import { countDownAllowListGrace, endAllowListGrace } from '../table/allow-list-grace.ts'
 import type { BootstrapRecord } from '../table/bootstrap-record.ts'
 import {
   CHANGE_ADDRESS_OFFSET,
@@ -181,6 +182,7 @@ export class EntryApplier {
         break
       case ACCESS_LIST_ENTRY_KIND: {
         const entry = LIST_ENTRY.over(w)
+        const { allowListRevision } = this.store.control
         changeAccessList(
           this.store,
           entry.list as AccessList,
@@ -188,6 +190,8 @@ export class EntryApplier {
           entry.revision,
           wordsAfter(entry),
         )
+        if (entry.endsReplacement && this.store.control.allowListRevision !== allowListRevision)
+          endAllowListGrace(this.store)
         break
       }
       case DENIED_NETWORKS_ENTRY_KIND: {
@@ -254,8 +258,10 @@ export class EntryApplier {
     )
     this.restoreStaging.clearIfTimedOut(now)
     const seconds = Math.floor(now / 1000) - Math.floor(was / 1000)
-    if (seconds > 0) this.credentialIssuer.passkeyImporter.discardIfStalled()
-    if (seconds > 0) sweepExpiredPeers(this.tableWriter, seconds * 1000)
+    if (seconds === 0) return
+    countDownAllowListGrace(this.store)
+    this.credentialIssuer.passkeyImporter.discardIfStalled()
+    sweepExpiredPeers(this.tableWriter, seconds * 1000)
   }
 
   private applyBatches(w: Int32Array): void {

@@ -47,6 +47,8 @@ export const CONFIGURATION = defineRecord({
   signingKeyGeneration: int32,
   ...SIGNING_KEYS.fields,
   allowListRevision: uint32,
+  /** See table/allow-list-grace.ts. */
+  allowListGraceHours: int32,
   denyListRevision: uint32,
   /** The version of the configuration that shard 0 has, or that this shard has copied. 0 without shards. */
   configVersion: int32,
@@ -210,5 +212,7 @@ export const CONTROL = defineRecord({
 
   /** The usable capacity of the accounting tables, or 0 until it is next needed (accounting/capacity.ts). */
   accountingCapacity: int32,
+  /** On shard 0, the cluster time at which `allowListGraceHours` reaches 0. */
+  allowListGraceEndSeconds: int32,
 })
 export type Control = EditableViewOf<typeof CONTROL>

@@ -59,6 +59,8 @@ export const LIST_ENTRY = defineRecord({
   ...ENTRY.fields,
   list: bits(8),
   operation: oneOf(ACCESS_OPERATIONS),
+  /** The entry is a replacement of the list, or the last step of one. */
+  endsReplacement: flag,
   revision: uint32,
 })
 

@@ -12,6 +12,7 @@ import type { TableWriter } from '../../swarm/peers/table.ts'
 import { CONTROL, MAX_SHARD_STATE_BYTES } from '../records/control.ts'
 import { int32 } from '../records/fields.ts'
 import { defineRecord } from '../records/record.ts'
+import { beginAllowListGrace } from '../table/allow-list-grace.ts'
 import type {
   ChunkKind,
   HandOverCommand,
@@ -80,6 +81,7 @@ export class ShardApplier {
     // Only a forced recovery starts an epoch without a shard that is ahead.
     if (command.ahead !== undefined) return
     accounting.ledger.recordRollback()
+    beginAllowListGrace(store)
     accounting.feed.recordLoss(command.recoveredAtSeconds)
     const state = this.routes.state()
     if (this.routes.shards().length > 1)

@@ -44,6 +44,11 @@ export function isTorrentAllowed(store: Store, words: Int32Array, at: number): b
   return true // The lists kept changing. The state machine checks them again at commit.
 }
 
+/** True if the deny list is active and has the info_hash at words[at]. It may miss a concurrent change. */
+export function isOnDenyList(store: Store, words: Int32Array, at: number): boolean {
+  return (listsOf(store, findRecord(store, words, at)) & store.control.activeAccessLists & DENY_LIST) !== 0
+}
+
 export function accessListStatus({ control }: Store, list: AccessList) {
   const active = (control.activeAccessLists & list) !== 0
   return { active, entries: control[ENTRIES[list]], revision: control[REVISION[list]] }

@@ -409,7 +409,7 @@ export class PacketHandler {
    */
   private encodeFailure(outcome: Outcome, outbox: Outbox, transaction: number, hasUrlData: boolean): number {
     const { pipeline } = this
-    if (outcomes.isTemporaryFailure(outcome) && outcome !== outcomes.CANNOT_STORE) return 0
+    if (outcomes.isBriefFailure(outcome)) return 0
     if (outcome === outcomes.INVALID) return this.writeError(outbox, transaction, TRUNCATED_MESSAGE)
     if (outcome === outcomes.UNAUTHORIZED && pipeline.authFailure === 'missing credential' && !hasUrlData)
       return this.writeError(outbox, transaction, AUTH_FAILURE_MESSAGES['no passkey over UDP']!)
