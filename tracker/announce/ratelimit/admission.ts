@@ -11,7 +11,6 @@ import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import * as change from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { RequestCounts } from '../counts.ts'
 import { DecayingCounters } from './decaying-counters.ts'
 import { RateLimiter } from './rate-limiter.ts'
 
@@ -49,7 +48,7 @@ export type AdmissionOptions = {
   /** Capacity of the front end's queue of uncommitted changes. */
   readonly maxPendingChanges: number
   readonly seed: number
-  readonly requestCounts?: RequestCounts
+  readonly requestCounts?: { addJoinOverShare(): void }
 }
 
 export class ChangeAdmission {
@@ -57,7 +56,7 @@ export class ChangeAdmission {
   private readonly store: Store
   private readonly announcer: Announcer
   private readonly feed: TransferFeed
-  private readonly requestCounts: RequestCounts | undefined
+  private readonly requestCounts: AdmissionOptions['requestCounts']
   /** Recent joins per sender. They are an upper bound on its stored peers. */
   private readonly joinsBySender: DecayingCounters
   /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */

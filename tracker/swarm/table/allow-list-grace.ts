@@ -5,7 +5,6 @@
 //
 // Shard 0 counts the time, and the other shards copy the remaining hours with its configuration.
 
-import { CONFIG_SHARD } from '../slots/ring/ring.ts'
 import { ALLOW_LIST, accessListStatus } from './access.ts'
 import type { Store } from './store.ts'
 
@@ -21,7 +20,7 @@ export function allowListGraceHoursOf(store: Store): number {
 /** Call when the table has returned to an earlier state. */
 export function beginAllowListGrace(store: Store): void {
   const { control } = store
-  if (control.localShard !== CONFIG_SHARD || !accessListStatus(store, ALLOW_LIST).active) return
+  if (control.localShard !== 0 || !accessListStatus(store, ALLOW_LIST).active) return
   control.allowListGraceEndSeconds = store.timeSeconds + GRACE_HOURS * HOUR_SECONDS
   setRemainingHours(store, GRACE_HOURS)
 }
@@ -33,7 +32,7 @@ export function endAllowListGrace(store: Store): void {
 /** Call when cluster time has advanced. */
 export function countDownAllowListGrace(store: Store): void {
   const { control, timeSeconds } = store
-  if (control.allowListGraceHours === 0 || control.localShard !== CONFIG_SHARD) return
+  if (control.allowListGraceHours === 0 || control.localShard !== 0) return
   setRemainingHours(
     store,
     Math.max(0, Math.ceil((control.allowListGraceEndSeconds - timeSeconds) / HOUR_SECONDS)),

@@ -175,16 +175,16 @@ export async function observeRestore(d: Deployment, backup: string, secrets: Sit
   const rejections = await observeRejections(d, 'single', secrets)
   const sessions = await continueSessions(d, 'single', secrets)
   const continued = await listSite(d, 'single')
-  // An unlisted torrent fails only temporarily until the restored allow list is replaced.
-  const list = 'ACCESS_LIST_ALLOW'
-  const { entries } = await d.control<Row>('single', 'GetAccess', { list })
-  await d.control('single', 'ChangeAccess', { list, operation: 'ACCESS_OPERATION_REPLACE', entries })
-  rejections.unlistedTorrent = await announce(d, 'single', hashOf('other'), clientsOf(secrets).issued)
 
   // A restore into the running cluster brings back the accounts, through which a revocation finds the peers.
   const { raft } = await d.control<{ raft: Row }>('single', 'Status')
   await d.ctl('single', `snapshot restore ${backup} --yes-replace ${raft.clusterId}`)
   const replaced = await listWithoutBrowser(d)
+  // An unlisted torrent fails only temporarily until the restored allow list is replaced.
+  const list = 'ACCESS_LIST_ALLOW'
+  const { entries } = await d.control<Row>('single', 'GetAccess', { list })
+  await d.control('single', 'ChangeAccess', { list, operation: 'ACCESS_OPERATION_REPLACE', entries })
+  rejections.unlistedTorrent = await announce(d, 'single', hashOf('other'), clientsOf(secrets).issued)
   await d.control('single', 'RevokePasskey', { name: 'imported' })
   await waitForNoPeers(d, 'single', hybridV1)
   return { counters, restored, rejections, sessions, continued, replaced }
