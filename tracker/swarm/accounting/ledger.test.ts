@@ -164,6 +164,14 @@ test("an idle seeder's time arrives with its `expired` line, also if its refresh
   })
 })
 
+test('without peer details, a restarted client does not refresh its old peer in the other address family', () => {
+  const site = new TestSite()
+  const ipv6 = { address: '2a00::1' }
+  site.announce({ left: 0 }, START, { ...START, ...ipv6 }, { ...START, peerId: 2 })
+  site.advanceSeconds(20)
+  assert.equal(site.receive({ left: 0, peerId: 2, ...ipv6 }), 'needs commit')
+})
+
 test('one peer ID is listed once, wherever it announces from, and revocation removes it', () => {
   for (const user of ['ada', 'solo']) {
     const site = new TestSite()

@@ -6,7 +6,7 @@
 // A leave is a change even if its torrent is denied, because this replica's access lists can be behind too.
 
 import { AccountFinder } from '../accounting/account-finder.ts'
-import { reportsBytes } from '../accounting/announce.ts'
+import { identityTagOfRecord, reportsBytes } from '../accounting/announce.ts'
 import { peekCredential } from '../credentials/credentials.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { hasPeerId } from '../peers/identity.ts'
@@ -333,6 +333,10 @@ export class Announcer {
       tag !== words[at + CHANGE_IDENTITY_TAG_OFFSET] &&
       (tag === 0 || !hasPeerId(family, this.clientPeerSlot, words, at + CHANGE_PEER_DETAILS_OFFSET))
     )
+      return 'needs commit'
+    // Without peer IDs, a client could refresh its predecessor at this endpoint, which would earn seed time.
+    const mustMatchTag = (words[at]! & HAS_PASSKEY_FLAG) !== 0 && !family.hasDetails
+    if (mustMatchTag && tag !== identityTagOfRecord(words, at, at + CHANGE_INFO_HASH_OFFSET))
       return 'needs commit'
     const ageMs = s.bucketsSince(family.timeBucketOf(this.clientPeerSlot)) * TIME_BUCKET_MS
     if (ageMs > MAX_INTERVALS_FOR_REFRESH * 1000 * s.control.intervalMaxSeconds) return 'needs commit'
