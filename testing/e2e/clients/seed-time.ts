@@ -10,12 +10,13 @@ import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
+import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { type Host, HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { summarize } from '@skep/testing/harness/scenarios.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { ReadTransfersResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type Client, startClient } from './drivers/programs.ts'
+import { type Client, libtorrent, startClient } from './drivers/programs.ts'
 import { type Part, useCluster } from './part.ts'
 
 const CLIENT_NAMES = ['transmission', 'libtorrent']
@@ -31,6 +32,18 @@ const SIGNALS = ['SIGTERM', 'SIGKILL', 'SIGTERM'] as const
 const BUCKET_SECONDS = 16
 /** The tracker's time of an announce may differ from the proxy's by this much. */
 const SKEW_SECONDS = 2
+
+/** By default, libtorrent waits for five minutes whatever the tracker's interval is. */
+const FREQUENT_LIBTORRENT: Client = {
+  ...libtorrent,
+  command: ({ host, port, torrent, content }) =>
+    Libtorrent.command({
+      folder: content,
+      listen: `${host.address4}:${port}`,
+      sources: [torrent],
+      settings: { min_announce_interval: 5 },
+    }),
+}
 
 type SeenAnnounce = { readonly seconds: number; readonly event: string | null }
 
@@ -56,7 +69,10 @@ async function seedAndRestart(t: TestContext, client: Client, host: Host, folder
   let [ranSeconds, announcedSeconds, stopCount] = [0, 0, 0]
   for (const [i, signal] of SIGNALS.entries()) {
     // transmission-cli does not announce a torrent that it has loaded from its resume file.
-    const program = startClient(client, { ...task, home: `${folder}-home-${i}` })
+    const program = startClient(client === libtorrent ? FREQUENT_LIBTORRENT : client, {
+      ...task,
+      home: `${folder}-home-${i}`,
+    })
     t.after(() => program.stop())
     await program.until('the client announces as a seeder', TIMEOUT_MS, () => announces.length > 0)
     await sleep(RUN_MS)

@@ -7,6 +7,8 @@ import type { Announce } from './announce.ts'
 export type AccountPeers = {
   /** False after any removal of the peers, such as an expiry or a `stopped` without the passkey. */
   isInSwarm(account: Account): boolean
+  /** False while the torrent moves between shards. Neither may then credit seed time, or both would. */
+  isServed(account: Account): boolean
   /** Returns the number of time buckets since the client's last announce, or null if no peer is a seeder. */
   seederAgeOf(account: Account): number | null
   /**

@@ -58,7 +58,7 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
     if (credential !== null && !looksUpPeer) continue
     if (credential === null) accounts.expire(account)
     else if (!seedTime.noteRefresh(account) && !peers.isInSwarm(account)) {
-      if (seedTime.mayCredit(account) && accounts.expire(account) && !isEvicted) evictionsLeft--
+      if (peers.isServed(account) && accounts.expire(account) && !isEvicted) evictionsLeft--
     } else if (presence.isOn && account.lastLine === null) {
       // The peer was restored, or joined while presence was off.
       const announce = peers.lastAnnounceOf(account)

@@ -10,7 +10,6 @@
 
 import { findCredential } from '../credentials/credentials.ts'
 import { type Account, MAX_PENDING_SEED_SECONDS, SESSION_KEY } from '../records/accounting.ts'
-import { ShardRoutes } from '../slots/ring/routes.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import type { AccountPeers } from './account-peers.ts'
@@ -27,19 +26,12 @@ export class SeedTime {
   private readonly store: Store
   private readonly peers: AccountPeers
   private readonly feed: TransferFeed
-  private readonly routes: ShardRoutes
   private readonly sessionKey = SESSION_KEY.create()
 
   constructor(store: Store, peers: AccountPeers, feed: TransferFeed) {
     this.store = store
     this.peers = peers
     this.feed = feed
-    this.routes = new ShardRoutes(store)
-  }
-
-  /** False while the account's torrent moves between shards. Both would otherwise credit its pending time. */
-  mayCredit(account: Account): boolean {
-    return this.routes.servesInfoHash(account.infoHash, 0)
   }
 
   /** Adds the time up to the client's last refresh to its pending time. Returns false if it has no seeder. */
@@ -47,7 +39,7 @@ export class SeedTime {
     const { store } = this
     const ageBuckets = this.peers.seederAgeOf(account)
     if (ageBuckets === null) return false
-    if (ageBuckets >= store.bucketsSince(account.notedBucket) || !this.mayCredit(account)) return true
+    if (ageBuckets >= store.bucketsSince(account.notedBucket) || !this.peers.isServed(account)) return true
     store.accounts.edit(account).notedBucket = store.currentTimeBucket - ageBuckets
     // The start of the bucket is never later than the refresh.
     const refreshedAt = ((Math.floor(store.timeMs / TIME_BUCKET_MS) - ageBuckets) * TIME_BUCKET_MS) / 1000

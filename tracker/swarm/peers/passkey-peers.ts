@@ -5,6 +5,7 @@ import type { AccountPeers } from '../accounting/account-peers.ts'
 import { Announce, identityTagForPasskey } from '../accounting/announce.ts'
 import type { Account } from '../records/accounting.ts'
 import { copyWords } from '../records/record.ts'
+import { ShardRoutes } from '../slots/ring/routes.ts'
 import {
   addressWordCount,
   CHANGE,
@@ -27,7 +28,9 @@ export function accountPeersOf(
   evictByTag: (infoHash: Int32Array, tag: number) => void,
 ): AccountPeers {
   const record = new Int32Array(CHANGE.wordCount)
+  const routes = new ShardRoutes(store)
   return {
+    isServed: (account) => routes.servesInfoHash(account.infoHash, 0),
     evict: (account) => evictByTag(account.infoHash, tagOf(account)),
     isInSwarm(account) {
       const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
