@@ -111,7 +111,7 @@ export class Accounting {
   ): void {
     const stays = outcome === 'stays'
     const { accounts, peers, presence } = this
-    if (known !== null && !continuesSeeding(announce)) this.seedTime.noteRefresh(known)
+    if (known !== null && stays && !continuesSeeding(announce)) this.seedTime.noteRefresh(known)
     const credit = this.credit(announce, credential, known)
     const account = known ?? (stays ? accounts.open(announce, credential) : null)
     if (account !== null) {
