@@ -44,8 +44,9 @@ test('the example site', async (t) => {
 
   await t.test('skips and reports bad rows, and sends them once they are corrected', async () => {
     const cleo = { infoHash: 'ef'.repeat(20), passkey: 'passkey-cleo' }
-    site.db.exec(`INSERT INTO users (name, passkey, banned) VALUES ('short', 'x', 0), ('copy', 'passkey-bob', 0),
-        ('cleo', '${cleo.passkey}', 0), ('${'n'.repeat(40)}', 'passkey-long', 1), (NULL, 'passkey-null', 0);
+    site.db.exec(`INSERT INTO users (name, passkey, banned)
+      VALUES ('short', 'x', 0), ('copy', 'passkey-bob', 0), ('cleo', '${cleo.passkey}', 0),
+        ('${'n'.repeat(40)}', 'passkey-long', 1), (NULL, 'passkey-null', 0);
       INSERT INTO torrents (info_hash) VALUES ('abc'), ('${cleo.infoHash}')`)
     await site.program.waitForLog(/skipping the torrent abc/, WAIT_MS)
     await site.program.waitForLog(/skipping the user copy: .*already belongs to another name/, WAIT_MS)
