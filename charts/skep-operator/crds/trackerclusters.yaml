@@ -339,6 +339,10 @@ spec:
                             - rule: self != 5560 && self != 8169
                               message: "spec.services.http.port cannot be 5560 or 8169: the replicas use these ports internally"
                           default: 8168
+                        announces:
+                          description: Serve announces and scrapes over HTTP and WebSocket. With false, clients must use UDP, and the
+                            Service is only for the web UI and the APIs.
+                          type: boolean
                         trustedProxies:
                           description: Networks of proxies whose X-Forwarded-For header is trusted, in CIDR notation, such as the
                             Ingress controller's pod network. By default no proxy is trusted.
@@ -621,7 +625,7 @@ spec:
                         'learner', 'max-voters', 'prefer-highest', 'keepalive', 'consistency', 'data-dir',
                         'network-key-file', 'memory', 'max-websockets', 'allow-private-ips', 'passkeys',
                         'deny-networks', 'tls', 'tls-cert', 'tls-key', 'hsts', 'allow-list', 'deny-list',
-                        'trusted-proxies', 'trusted-proxies-file', 'config'])"
+                        'http-announces', 'trusted-proxies', 'trusted-proxies-file', 'config'])"
                       message: spec.options contains an option that the operator manages; most such options have their own spec
                         field
                 purgeOnDelete:

@@ -9,12 +9,7 @@
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import { arrayOf, int32, oneOf, words } from '../../swarm/records/fields.ts'
-import {
-  areWordsEqual,
-  copyWords,
-  defineRecord,
-  toBytes,
-} from '../../swarm/records/record.ts'
+import { areWordsEqual, copyWords, defineRecord, toBytes } from '../../swarm/records/record.ts'
 import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 
 /**

@@ -366,11 +366,20 @@ test('accounts traffic to a passkey, lowers its peer count when the socket close
   assert.deepEqual([ada().downloadedBytes, ada().uploadedBytes, ada().peers], [1000, 70, 1])
   const impostor = client()
   w.announce(impostor, 'ann', { downloaded: 1000, uploaded: 70 })
-  w.registry.register(INFO_HASH + 'ann'.padEnd(20, '-'), impostor, { seeder: false, downloadedBytes: 1e9, uploadedBytes: 0 }, w.nowMs)
+  w.registry.register(
+    INFO_HASH + 'ann'.padEnd(20, '-'),
+    impostor,
+    { seeder: false, downloadedBytes: 1e9, uploadedBytes: 0 },
+    w.nowMs,
+  )
   w.tracker.onClientClosed(impostor)
   w.tracker.onClientClosed(ann)
   w.advanceSeconds(1)
-  assert.deepEqual([ada().downloadedBytes, ada().peers], [1000, 0], "another connection's totals do not count")
+  assert.deepEqual(
+    [ada().downloadedBytes, ada().peers],
+    [1000, 0],
+    "another connection's totals do not count",
+  )
   w.announce(bob, 'bob', { event: 'started' })
   w.advanceSeconds(60)
   const { admission } = w.tracker.pipeline

@@ -1,6 +1,6 @@
 // The WebTorrent tracker protocol: decodes announces and scrapes, passes them to the announce pipeline, and
-// encodes the outcomes. signals/ routes the offers and answers, and upkeep.ts keeps the table up to date. This
-// module has no sockets or timers; the front end calls `respondAfterCommits` and `runPeriodicChecks`.
+// encodes the outcomes. signals/ routes the offers and answers, and upkeep.ts keeps the table up to date.
+// This module has no sockets or timers; the front end calls `respondAfterCommits` and `runPeriodicChecks`.
 
 import {
   announceReply,
@@ -37,7 +37,6 @@ import {
   type PeerRegistry,
   type WebPeer,
 } from './peers/registry.ts'
-import { type OutdatedPeer, PeerUpkeep } from './upkeep.ts'
 import { keyOf, type ShardProxy } from './shard-proxy.ts'
 import {
   type Announce,
@@ -49,6 +48,7 @@ import {
 } from './signals/offers.ts'
 import type { SignalRelay } from './signals/relay.ts'
 import { SignalRouter } from './signals/router.ts'
+import { type OutdatedPeer, PeerUpkeep } from './upkeep.ts'
 
 /** Number of peers that are selected in addition to one per WebRTC offer, because some may be unreachable. */
 const SPARE_OFFER_RECIPIENTS = 4
@@ -316,7 +316,8 @@ export class WebTracker {
       const peer = isQueuedLeave ? undefined : registry.get(keyOf(request))
       const isStopped = request.event === 'stopped'
       // The peers of a rejected torrent are only hidden, in case it is allowed again.
-      const departs = isStopped || !(outcomes.isTemporaryFailure(outcome) || outcome === outcomes.DENIED_TORRENT)
+      const departs =
+        isStopped || !(outcomes.isTemporaryFailure(outcome) || outcome === outcomes.DENIED_TORRENT)
       if (departs && peer !== undefined && registry.unregister(peer, client)) {
         // A browser does not repeat its leave, so the removal carries its final transfer totals.
         if (isStopped) peer.announcedState = announcedStateOf(request)

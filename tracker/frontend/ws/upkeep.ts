@@ -9,16 +9,19 @@ import { hasOtherOwningRun } from '../../swarm/peers/socket-owners.ts'
 import type { WebAnnouncer } from '../../swarm/queries/web-announce.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { WebCounts } from './connection/counters.ts'
-import type { ShardProxy } from './shard-proxy.ts'
 import type { WebChangeRecord } from './peers/change-record.ts'
 import { earnsCredit, hasPasskey, type PeerRegistry, type WebPeer } from './peers/registry.ts'
+import type { ShardProxy } from './shard-proxy.ts'
 
 const UPKEEP_INTERVAL_MS = 1000
 /** Fraction of the queue of uncommitted changes that upkeep may use. The rest is for clients' announces. */
 const MAX_QUEUE_SHARE = 0.5
 /** After a change of the rules, it takes this many seconds to check all peers. */
 const FULL_CHECK_SECONDS = 16
-/** A refresh or change this often tells the cluster that this replica still holds its sockets (socket-owners.ts). */
+/**
+ * A refresh or change this often tells the cluster that this replica still holds its sockets
+ * (socket-owners.ts).
+ */
 const HEARTBEAT_INTERVAL_MS = 8000
 
 /** A peer whose entry in the table may be wrong. Sometimes only its key (info_hash, peer_id) is known. */
@@ -60,7 +63,8 @@ export class PeerUpkeep {
   /** Has a peer stored as the registry will then have it, or removed if it is no longer there. */
   markOutdated({ infoHashAndPeerId, lastAnnouncingClient, announcedState }: OutdatedPeer): void {
     if (lastAnnouncingClient === undefined || announcedState === undefined) {
-      if (!this.outdatedPeers.has(infoHashAndPeerId)) this.outdatedPeers.set(infoHashAndPeerId, { infoHashAndPeerId })
+      if (!this.outdatedPeers.has(infoHashAndPeerId))
+        this.outdatedPeers.set(infoHashAndPeerId, { infoHashAndPeerId })
       return
     }
     this.outdatedPeers.set(infoHashAndPeerId, { infoHashAndPeerId, lastAnnouncingClient, announcedState })
@@ -139,7 +143,7 @@ export class PeerUpkeep {
 
   /** Checks that a peer is admitted and stored. Refreshes its entry if that is `refreshAfterMs` old. */
   private checkEntry(peer: WebPeer, refreshAfterMs: number, nowMs: number): void {
-    const { registry, counts, pipeline, announcer, record } = this.options
+    const { counts, pipeline, announcer, record } = this.options
     if (this.outdatedPeers.has(peer.infoHashAndPeerId)) return
     if (!this.writeAdmittedPeer(peer, nowMs)) return void this.markOutdated(peer)
     const refresh = announcer.encodeRefreshIfDue(record.words, refreshAfterMs)

@@ -130,6 +130,8 @@ export function seedTimeCredit(seedSeconds: number): Credit {
 /** A silence after which the peer would have expired does not count, even if a restore has kept the peer. */
 function seedSecondsUntil({ control }: Store, session: Session, time: number): number {
   const gap = time - session.seenAt
-  const maxGap = PEER_LIFETIME_INTERVALS * control.intervalMaxSeconds + SWEEP_DELAY_SECONDS
+  const maxGap =
+    PEER_LIFETIME_INTERVALS * Math.max(control.intervalMaxSeconds, control.formerIntervalMaxSeconds) +
+    SWEEP_DELAY_SECONDS
   return session.pendingSeedSeconds + (gap > 0 && gap <= maxGap ? gap : 0)
 }

@@ -21,7 +21,13 @@ export class RecipientOrder {
   private readonly distant = new Candidates()
   private readonly repeated = new Candidates()
   private readonly late = new Candidates()
-  private readonly neighborsFirst = [this.sameAddress, this.sameNetwork, this.distant, this.repeated, this.late]
+  private readonly neighborsFirst = [
+    this.sameAddress,
+    this.sameNetwork,
+    this.distant,
+    this.repeated,
+    this.late,
+  ]
   private readonly distantFirst = [this.distant, this.sameAddress, this.sameNetwork, this.repeated, this.late]
   /** For each network, its number of candidates, and the position of its one in `distant`. */
   private readonly networkCounts = new Uint16Array(NETWORK_SLOTS)
@@ -46,7 +52,8 @@ export class RecipientOrder {
 
   add(candidate: number, detail: number): void {
     if (isLateBrowser(detail)) this.late.add(candidate)
-    else if (!isSameNetwork(detail, this.senderDetail)) this.addDistant(candidate, networkHashOf(detail) % NETWORK_SLOTS)
+    else if (!isSameNetwork(detail, this.senderDetail))
+      this.addDistant(candidate, networkHashOf(detail) % NETWORK_SLOTS)
     else (isSameAddress(detail, this.senderDetail) ? this.sameAddress : this.sameNetwork).add(candidate)
   }
 

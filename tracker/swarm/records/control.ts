@@ -52,7 +52,9 @@ export const CONFIGURATION = defineRecord({
   denyListRevision: uint32,
   /** The version of the configuration that shard 0 has, or that this shard has copied. 0 without shards. */
   configVersion: int32,
-  /** The number of applied entries other than batches. It tells a front end that the rules may have changed. */
+  /**
+   * The number of applied entries other than batches. It tells a front end that the rules may have changed.
+   */
   adminEntryCount: int32,
   configEpoch: int32,
 })

@@ -49,7 +49,7 @@ export function writeClientLists(control: Control, lists: ClientLists): void {
 
 /** Returns a function that tells whether the peer_id in its argument starts with a prefix of `list`. */
 export function clientListMatcher(list: string): (peerId: Int32Array) => boolean {
-  const prefixes = prefixesOf(list)
+  const prefixes = entriesOf(list)
   return (peerId) => hasPrefix(peerId, 0, prefixes)
 }
 

@@ -8,11 +8,11 @@ import type { Duplex } from 'node:stream'
 import { type WebSocket, WebSocketServer } from 'ws'
 import { PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
+import { DueQueue } from '../../../threads/due-queue.ts'
 import { fitsBufferLimit } from '../../http/scheduling.ts'
 import type { WebSocketWorkBudget } from '../../http/websocket-upgrade.ts'
 import type { Client } from '../peers/registry.ts'
 import type { WebCounts } from './counters.ts'
-import { DueQueue } from '../../../threads/due-queue.ts'
 
 /**
  * Maximum number of outgoing bytes that are buffered for a client that is not reading. Further messages to it

@@ -33,7 +33,10 @@ export class Handshakes {
     this.add({ otherPeerId: to, offerId: null, viaMember: 0, endsAtMs: nowMs + RELAY_TIMEOUT_MS }, nowMs)
   }
 
-  /** Returns the `viaMember` of the offer that the peer answers, or null if that offer is unknown or already has an answer. */
+  /**
+   * Returns the `viaMember` of the offer that the peer answers, or null if that offer is unknown or already
+   * has an answer.
+   */
   recordAnswer(to: string, offerId: string, nowMs: number): number | null {
     const offer = this.handshakes.findLast((each) => each.otherPeerId === to && each.offerId === offerId)
     if (offer === undefined || offer.isAnswered) return null

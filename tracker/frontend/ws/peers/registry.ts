@@ -5,10 +5,10 @@
 import { NO_CREDENTIAL, type PresentedCredential } from '../../../announce/auth/presented-credential.ts'
 import { shrinkingShareOf } from '../../../swarm/accounting/shrinking-share.ts'
 import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
-import { type AddressKey, addressKeyOf } from '../../http/scheduling.ts'
 import { DueQueue } from '../../../threads/due-queue.ts'
-import { Handshakes } from './handshakes.ts'
+import { type AddressKey, addressKeyOf } from '../../http/scheduling.ts'
 import { PeerActivity } from './activity.ts'
+import { Handshakes } from './handshakes.ts'
 
 /** Maximum number of peers per replica. Each takes about 600 bytes. */
 export const MAX_PEERS_PER_REPLICA = 262_144

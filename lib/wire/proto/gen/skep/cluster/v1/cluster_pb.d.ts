@@ -891,8 +891,8 @@ export declare type Member = Message<"skep.cluster.v1.Member"> & {
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
    * table_full, http_full, websockets_full, webtorrent_full, accounting_full, overloaded or requests_failing.
-   * Empty if it fails none.
-   * Otherwise, table_nearly_full or accounting_nearly_full warns of such a fault.
+   * If it fails none, it is empty or a warning: table_nearly_full, accounting_nearly_full, or addresses_hidden
+   * (see Load.shared_address).
    *
    * @generated from field: string fault = 22;
    */
@@ -1065,8 +1065,8 @@ export declare type MemberJson = {
   /**
    * Why the member fails requests that are not the client's fault: disk_stalled, commits_stalled, disk_slow,
    * table_full, http_full, websockets_full, webtorrent_full, accounting_full, overloaded or requests_failing.
-   * Empty if it fails none.
-   * Otherwise, table_nearly_full or accounting_nearly_full warns of such a fault.
+   * If it fails none, it is empty or a warning: table_nearly_full, accounting_nearly_full, or addresses_hidden
+   * (see Load.shared_address).
    *
    * @generated from field: string fault = 22;
    */
@@ -1711,19 +1711,11 @@ export declare type Load = Message<"skep.cluster.v1.Load"> & {
   commitWaitSeconds: number;
 
   /**
-   * Those of announces_private whose address last announced another port, so that several clients share it.
-   * 0 if there was none in the last two minutes.
+   * If many clients announce from a few addresses, as they do behind a proxy or NAT, one of these addresses.
    *
-   * @generated from field: uint64 announces_shared = 8;
+   * @generated from field: string shared_address = 10;
    */
-  announcesShared: bigint;
-
-  /**
-   * Those of announces_private that Skep's load generators have sent. They are not in announces_shared.
-   *
-   * @generated from field: uint64 announces_load_test = 9;
-   */
-  announcesLoadTest: bigint;
+  sharedAddress: string;
 };
 
 /**
@@ -1774,19 +1766,11 @@ export declare type LoadJson = {
   commitWaitSeconds?: number | "NaN" | "Infinity" | "-Infinity";
 
   /**
-   * Those of announces_private whose address last announced another port, so that several clients share it.
-   * 0 if there was none in the last two minutes.
+   * If many clients announce from a few addresses, as they do behind a proxy or NAT, one of these addresses.
    *
-   * @generated from field: uint64 announces_shared = 8;
+   * @generated from field: string shared_address = 10;
    */
-  announcesShared?: string;
-
-  /**
-   * Those of announces_private that Skep's load generators have sent. They are not in announces_shared.
-   *
-   * @generated from field: uint64 announces_load_test = 9;
-   */
-  announcesLoadTest?: string;
+  sharedAddress?: string;
 };
 
 /**
