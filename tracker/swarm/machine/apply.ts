@@ -161,12 +161,12 @@ export class EntryApplier {
     if (hasUnixTime) this.store.control.unixSeconds = this.currentEntryWords[--n]!
     const w = this.currentEntryWords.subarray(0, n)
     this.advanceClusterTime(timeMs)
-    if (kind !== BATCH_ENTRY_KIND) this.store.control.adminEntryCount++
     if (isConfigEntry(data)) this.store.countConfigChange()
     if (kind === BATCH_ENTRY_KIND) return void this.applyBatches(w)
     // The settings and the lists also arrive in the entries of shards, and a restore brings hidden swarms.
     const { store } = this
     const { intervalMaxSeconds } = store.control
+    store.control.adminEntryCount++
     this.applyCommand(kind, w, index)
     if (store.control.intervalMaxSeconds < intervalMaxSeconds)
       keepLifetimeOfStoredPeers(store, intervalMaxSeconds)
