@@ -55,8 +55,8 @@ export class Announce implements Report {
   constructor(store: Store, words: Int32Array, at: number) {
     const header = words[at]!
     const body = loggedBodyOffset(words, at)
-    // The record of a WebSocket leecher does not contain `left`.
-    const minLeft = isWebPeer(header) && (header & SEEDER_FLAG) === 0 ? 1 : 0
+    // The record has 0 for a leecher that sent no `left`, and for every WebSocket peer.
+    const minLeft = (header & SEEDER_FLAG) === 0 ? 1 : 0
     this.header = header
     this.passkey = words[body + PASSKEY]!
     this.infoHash = words.subarray(body + INFO_HASH, body + IDENTITY_TAG)

@@ -108,6 +108,17 @@ test('an unregistered hybrid torrent is counted twice', () => {
   assert.equal(site.totalsOf().down, 200)
 })
 
+test('a client that sends no `left` earns no seed time', () => {
+  const site = new TestSite()
+  site.announce({ left: null }, START)
+  site.advanceSeconds(300)
+  site.announce({ left: null }, { up: 3 })
+  assert.deepEqual(
+    new TransferFeed(site.store).read(0, 1000).map(({ seedSeconds }) => seedSeconds),
+    [0],
+  )
+})
+
 test('the feed reports a completion once, and seed time only while the client is in the swarm', () => {
   const site = new TestSite()
   const seeder = { down: 10, left: 0 }
