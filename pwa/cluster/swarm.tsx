@@ -154,7 +154,7 @@ function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedA
           'peer-left': [
             t.columns.left,
             'numeric',
-            (peer) => (peer.seeder ? t.seeding : amount(peer.leftBytes)),
+            (peer) => (peer.seeder ? t.seeding : peer.leftBytes ? amount(peer.leftBytes) : t.unknownAmount),
           ],
           'peer-downloaded': [
             messages.value.columns.downloaded,
@@ -174,7 +174,9 @@ function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedA
           <span class="details">
             {peer.passkeyName && <span>{`${t.columns.user}: ${peer.passkeyName}`}</span>}
             {clientOf(peer)}
-            <span>{peer.seeder ? t.seeding : t.left(amount(peer.leftBytes))}</span>
+            <span>
+              {peer.seeder ? t.seeding : peer.leftBytes ? t.left(amount(peer.leftBytes)) : t.unknownLeft}
+            </span>
             <span>{t.downloaded(amount(peer.downloadedBytes))}</span>
             {ageOf(peer) && <span>{`${t.columns.announced} ${ageOf(peer)}`}</span>}
             {idOf(peer)}

@@ -12,7 +12,7 @@ export type WithZeroValues<T> = T extends (infer Item)[]
         [K in Exclude<keyof T, OptionalField>]: WithZeroValues<NonNullable<T[K]>>
       }
     : T
-type OptionalField = 'publication' | 'hybridInfoHashV1' | 'announcedSecondsAgo'
+type OptionalField = 'publication' | 'hybridInfoHashV1' | 'announcedSecondsAgo' | 'leftBytes'
 export type ListedSwarm = WithZeroValues<ListedSwarmJson>
 
 type KnownTorrent = Pick<TorrentRow, 'infoHash' | 'infoHashV2' | 'name' | 'totalBytes'>

@@ -1,7 +1,7 @@
 // Counts of one front end's requests by protocol and outcome, in shared memory. A front end counts a request
 // when it encodes the response or decides to send none. Each count has one writer.
 
-import { CLIENT_NAMES_BY_CODE, LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
+import { CLIENT_NAMES_BY_PREFIX, LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import { addressText, clientAddressFromBytes } from '@skep/wire/net/client-address.ts'
 import { toBytes } from '../swarm/records/record.ts'
 import { isLoopbackAddress } from '../swarm/table/address.ts'
@@ -42,11 +42,14 @@ const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(
 )
 
 /** All unknown clients share the first count, so that made-up peer IDs take no memory. */
-const CLIENT_NAMES = ['', ...Object.values(CLIENT_NAMES_BY_CODE)]
-/** Indexes into CLIENT_NAMES, by the second and third byte of a peer ID as a little-endian number. */
+const CLIENT_NAMES = ['', ...Object.values(CLIENT_NAMES_BY_PREFIX)]
+/** The first three bytes of each client's peer IDs, as a little-endian number. */
+const CLIENT_PREFIXES = Int32Array.from(['\0\0\0', ...Object.keys(CLIENT_NAMES_BY_PREFIX)], (prefix) =>
+  Buffer.from(prefix).readUIntLE(0, 3),
+)
+/** Indexes into both arrays, by the second and third byte of a peer ID. */
 const CLIENT_INDEXES = new Uint8Array(0x10000)
-for (const [i, code] of Object.keys(CLIENT_NAMES_BY_CODE).entries())
-  CLIENT_INDEXES[code.charCodeAt(0) | (code.charCodeAt(1) << 8)] = i + 1
+for (const [i, prefix] of CLIENT_PREFIXES.entries()) CLIENT_INDEXES[prefix >>> 8] = i
 
 export class RequestCounts {
   readonly values: Float64Array<SharedArrayBuffer>
@@ -63,7 +66,9 @@ export class RequestCounts {
 
   /** Counts an announce for its client. `peerIdWord` is the first word of the peer ID. */
   addClient(peerIdWord: number): void {
-    this.values[FIRST_CLIENT + CLIENT_INDEXES[(peerIdWord >>> 8) & 0xffff]!]!++
+    const prefix = peerIdWord & 0xffffff
+    const index = CLIENT_INDEXES[prefix >>> 8]!
+    this.values[FIRST_CLIENT + (CLIENT_PREFIXES[index] === prefix ? index : 0)]!++
   }
 
   /**

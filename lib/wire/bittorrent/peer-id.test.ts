@@ -29,6 +29,13 @@ test('names clients by their peer IDs', () => {
   )
 })
 
+test('names web clients, but not those with random peer IDs', () => {
+  assert.deepEqual(
+    ['-WW0300-', '-PM0203-', '-WW0006-', 'M7-10-3-', 'xTR4060aBcDeFgHiJkLm', 'a\x90-Z\x01'].map(clientNameOf),
+    ['WebTorrent 3.0', 'P2P Media Loader 2.3', 'P2P Media Loader 0.6', 'M7-10-3-', 'unknown', 'unknown'],
+  )
+})
+
 test("knows Skep's prefix", () => {
   assert.equal(clientNameOf(peerIdPrefix('0.7.0')), 'Skep 0.7.0')
 })

@@ -29,6 +29,7 @@ const CLIENT_NAMES: Readonly<Record<string, string>> = {
   LT: 'libtorrent',
   lt: 'rTorrent (libTorrent)',
   PI: 'PicoTorrent',
+  PM: 'P2P Media Loader',
   qB: 'qBittorrent',
   rQ: 'rqbit',
   // The load generators. libtorrent's table has this code as "spark".
@@ -42,26 +43,32 @@ const CLIENT_NAMES: Readonly<Record<string, string>> = {
   XL: 'Xunlei',
 }
 
-/** The names of the known clients by the second and third character of their peer IDs. */
-export const CLIENT_NAMES_BY_CODE = { ...CLIENT_NAMES, '2-': 'aria2' }
+/** The names of the known clients by the first three characters of their peer IDs. */
+export const CLIENT_NAMES_BY_PREFIX: Readonly<Record<string, string>> = {
+  ...Object.fromEntries(Object.entries(CLIENT_NAMES).map(([code, name]) => [`-${code}`, name])),
+  'A2-': 'aria2',
+}
 
 /**
- * Returns the client name and version in a peer ID: `-qB5140-` becomes `qBittorrent 5.1.4`. An unknown format
- * yields its printable prefix. `peerId` has one character per byte.
+ * Returns the client name and version in a peer ID: `-qB5140-` becomes `qBittorrent 5.1.4`. Another format
+ * with a dash yields its prefix. A random ID, as from Trystero or p2pt, yields `unknown`. `peerId` has one
+ * character per byte.
  */
 export function clientNameOf(peerId: string): string {
   if (peerId.startsWith(LOAD_TEST_PEER_ID_PREFIX)) return 'Skep load generator'
+  // This version, of which PeerTube has a fork, uses WebTorrent's code.
+  if (peerId.startsWith('-WW0006-')) return `${CLIENT_NAMES.PM} 0.6`
   const aria2 = /^A2-(\d+)-(\d+)-(\d+)-/.exec(peerId)
   if (aria2 !== null) return `aria2 ${aria2.slice(1).join('.')}`
   const [, code, digits = ''] = /^-([A-Za-z~]{2})([0-9A-Za-z]{4})-/.exec(peerId) ?? []
-  if (code === undefined) return peerId.slice(0, 8).replaceAll(/[^\x21-\x7e]/g, '') || 'unknown'
+  if (code === undefined) return /^[\w.-]{2,7}-/.exec(peerId)?.[0] ?? 'unknown'
   return `${CLIENT_NAMES[code] ?? code} ${versionOf(code, digits)}`
 }
 
 function versionOf(code: string, digits: string): string {
-  // Transmission before 4.0 has two digits for the minor version, and WebTorrent has two for each part.
+  // Transmission before 4.0 has two digits for the minor version, and the web clients have two for each part.
   if (code === 'TR' && digits < '4') return `${digits[0]}.${digits.slice(1, 3)}`
-  if (code === 'WW' || code === 'WD')
+  if (code === 'WW' || code === 'WD' || code === 'PM')
     return [digits.slice(0, 2), digits.slice(2)].map((part) => part.replace(/^0/, '')).join('.')
   return [...digits.slice(0, 3)].map((digit) => Number.parseInt(digit, 36)).join('.')
 }

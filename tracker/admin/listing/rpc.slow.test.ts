@@ -107,7 +107,16 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
       leftBytes: 5n,
       uploadedBytes: 0n,
       passkeyName: '',
+      client: 'unknown',
     })
+    const peerId = Buffer.from('-PM0203-000000000000')
+    await client.announce({ infoHash: peer.infoHash, peerId, port: 7010 }, { headers: from(10) })
+    const withoutLeft = (await next(some)).peers[0]!.peers.find(({ port }) => port === 7010)!
+    assert.deepEqual(
+      [withoutLeft.client, withoutLeft.seeder, withoutLeft.leftBytes],
+      ['P2P Media Loader 2.3', false, undefined],
+    )
+    await next(all)
     const ends = all.next()
     abort.abort()
     await assert.rejects(ends)

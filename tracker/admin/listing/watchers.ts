@@ -5,6 +5,7 @@ import type { MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { FairSlots, type SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
+import { clientNameOf } from '@skep/wire/bittorrent/peer-id.ts'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import type {
   ListedSwarmSchema,
@@ -195,7 +196,7 @@ function toSwarmPeerMessage({
   const address = kind === 'v6' ? formatIPv6(endpointOrPeerId, 0) : formatIPv4(endpointOrPeerId, 0)
   const where =
     kind === 'web'
-      ? { peerId: endpointOrPeerId, seeder }
+      ? { ...identityOf(endpointOrPeerId), seeder }
       : {
           address,
           port: (endpointOrPeerId[end]! << 8) | endpointOrPeerId[end + 1]!,
@@ -205,12 +206,19 @@ function toSwarmPeerMessage({
   if (peerIdKeyAndTotals === null) return where
   const { peerId, downloaded, left, uploaded } = PEER_DETAILS.over(peerIdKeyAndTotals)
   const totalOf = (words: Int32Array): bigint => Buffer.from(toBytes(words)).readBigUInt64BE()
+  // The record has 0 for a missing `left`, and all ones for a negative one.
+  const leftBytes = totalOf(left)
+  const isLeftKnown = seeder || (leftBytes !== 0n && leftBytes !== BigInt.asUintN(64, -1n))
   return {
     ...where,
+    ...identityOf(toBytes(peerId.slice())),
     passkeyName,
-    peerId: toBytes(peerId.slice()),
     downloadedBytes: totalOf(downloaded),
-    leftBytes: totalOf(left),
+    ...(isLeftKnown && { leftBytes }),
     uploadedBytes: totalOf(uploaded),
   }
+}
+
+function identityOf(peerId: Uint8Array): { peerId: Uint8Array; client: string } {
+  return { peerId, client: clientNameOf(String.fromCharCode(...peerId)) }
 }

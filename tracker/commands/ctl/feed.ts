@@ -120,7 +120,8 @@ function presenceOf({ event, session, time }: PasskeyTransfer): string[] {
   return [
     session.address === '' ? 'a browser' : formatEndpoint({ host: session.address, port: session.port }),
     formatPeerId(String.fromCharCode(...session.peerId)),
-    `${formatSize(session.leftBytes)} left`,
+    // Sessions have 1 in place of an unknown amount, so that 0 always means a seeder.
+    `${session.leftBytes === 1n ? 'unknown amount' : formatSize(session.leftBytes)} left`,
     SessionEvent[event].toLowerCase(),
     ...when,
   ]

@@ -38,11 +38,12 @@ export function swarmJson({
 export function peerJson(peer: SwarmPeer): object {
   return {
     peerId: peer.peerId.length === 0 ? null : peer.peerId.toHex(),
+    client: peer.client || null,
     address: peer.address || null,
     port: peer.port,
     passkeyName: peer.passkeyName || null,
     seeder: peer.seeder,
-    leftBytes: Number(peer.leftBytes),
+    leftBytes: peer.leftBytes === undefined ? null : Number(peer.leftBytes),
     downloadedBytes: Number(peer.downloadedBytes),
     uploadedBytes: Number(peer.uploadedBytes),
     announcedSecondsAgo: peer.announcedSecondsAgo ?? null,

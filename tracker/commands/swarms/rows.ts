@@ -56,15 +56,11 @@ function formatPeerLines({ peers, moreCount }: SwarmPeers): string[] {
   const endpoint = (address: string, port: number): string =>
     address === '' ? 'a browser' : formatEndpoint({ host: address, port })
   const rows = peers.map((peer) => {
-    const { peerId, address, port, seeder, downloadedBytes, leftBytes, passkeyName } = peer
+    const { client, address, port, seeder, downloadedBytes, leftBytes, passkeyName } = peer
     const user = passkeyName === '' ? '' : `, user ${sanitizeForTerminal(passkeyName)}`
-    const details = `downloaded ${formatSize(downloadedBytes)}, ${formatSize(leftBytes)} left, ${peerIdClientPrefix(peerId)}${user}`
-    return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${peerId.length === 0 ? '' : details}`.trimEnd()
+    const left = leftBytes === undefined ? 'unknown amount' : formatSize(leftBytes)
+    const details = `downloaded ${formatSize(downloadedBytes)}, ${left} left, ${sanitizeForTerminal(client)}${user}`
+    return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${client === '' ? '' : details}`.trimEnd()
   })
   return moreCount === 0 ? rows : [...rows, `  and ${formatCount(moreCount, 'more peer')}`]
-}
-
-/** Returns the client prefix of a peer ID, such as `-TR4000-` (BEP 20). The remaining bytes are random. */
-function peerIdClientPrefix(peerId: Uint8Array): string {
-  return String.fromCharCode(...peerId.subarray(0, 8)).replaceAll(/[^\x21-\x7e]/g, '.')
 }

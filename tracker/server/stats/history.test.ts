@@ -64,12 +64,12 @@ test('has each step only once after the clock was set back', () => {
 test('counts announces by client, and all made-up peer IDs together', () => {
   const [first, second] = [new RequestCounts(), new RequestCounts()]
   const wordOf = (peerId: string) => Buffer.from(peerId, 'latin1').readInt32LE()
-  for (const peerId of ['-qB5140-', '-qB4670-', '-lt0D80-', '-LT2000-', 'A2-1-37-0-'])
+  for (const peerId of ['-qB5140-', '-qB4670-', '-lt0D80-', '-LT2000-', 'A2-1-37-0-', '-PM0203-', 'xTR4060a'])
     first.addClient(wordOf(peerId))
   second.addClient(wordOf('-qB5140-'))
   for (let byte = 0; byte < 256; byte++) second.addClient(wordOf(`-\xff${String.fromCharCode(byte)}\xff`))
   assert.deepEqual(
     Object.fromEntries(Object.entries(sumClientCounts([first, second])).filter(([, count]) => count > 0)),
-    { '': 256, qBittorrent: 3, 'rTorrent (libTorrent)': 1, libtorrent: 1, aria2: 1 },
+    { '': 257, qBittorrent: 3, 'rTorrent (libTorrent)': 1, libtorrent: 1, aria2: 1, 'P2P Media Loader': 1 },
   )
 })

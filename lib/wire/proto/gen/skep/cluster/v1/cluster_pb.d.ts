@@ -4958,7 +4958,7 @@ export declare type Session = Message<"skep.cluster.v1.Session"> & {
   port: number;
 
   /**
-   * 0 for a seeder, and 1 for a browser that is not one.
+   * 0 only for a seeder. 1 for a leecher that has announced no number, or is a browser.
    *
    * @generated from field: uint64 left_bytes = 5;
    */
@@ -4996,7 +4996,7 @@ export declare type SessionJson = {
   port?: number;
 
   /**
-   * 0 for a seeder, and 1 for a browser that is not one.
+   * 0 only for a seeder. 1 for a leecher that has announced no number, or is a browser.
    *
    * @generated from field: uint64 left_bytes = 5;
    */

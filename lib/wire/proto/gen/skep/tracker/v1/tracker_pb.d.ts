@@ -1363,9 +1363,11 @@ export declare type SwarmPeer = Message<"skep.tracker.v1.SwarmPeer"> & {
   downloadedBytes: bigint;
 
   /**
-   * @generated from field: uint64 left_bytes = 6;
+   * Absent if unknown: a leecher has announced no number, or is a WebRTC peer.
+   *
+   * @generated from field: optional uint64 left_bytes = 6;
    */
-  leftBytes: bigint;
+  leftBytes?: bigint | undefined;
 
   /**
    * @generated from field: uint64 uploaded_bytes = 7;
@@ -1386,6 +1388,13 @@ export declare type SwarmPeer = Message<"skep.tracker.v1.SwarmPeer"> & {
    * @generated from field: optional uint32 announced_seconds_ago = 9;
    */
   announcedSecondsAgo?: number | undefined;
+
+  /**
+   * The client that the peer ID names, such as "qBittorrent 5.1.4", or "unknown". Empty without a peer ID.
+   *
+   * @generated from field: string client = 10;
+   */
+  client: string;
 };
 
 /**
@@ -1422,7 +1431,9 @@ export declare type SwarmPeerJson = {
   downloadedBytes?: string;
 
   /**
-   * @generated from field: uint64 left_bytes = 6;
+   * Absent if unknown: a leecher has announced no number, or is a WebRTC peer.
+   *
+   * @generated from field: optional uint64 left_bytes = 6;
    */
   leftBytes?: string;
 
@@ -1445,6 +1456,13 @@ export declare type SwarmPeerJson = {
    * @generated from field: optional uint32 announced_seconds_ago = 9;
    */
   announcedSecondsAgo?: number;
+
+  /**
+   * The client that the peer ID names, such as "qBittorrent 5.1.4", or "unknown". Empty without a peer ID.
+   *
+   * @generated from field: string client = 10;
+   */
+  client?: string;
 };
 
 /**
