@@ -58,7 +58,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'Replicas that are full of browsers, also during a flood',
       'testing/e2e/tracker/websockets/main.ts',
     ],
-    webtorrent: ['WebTorrent clients across a failover', 'testing/e2e/clients/webtorrent/main.ts'],
+    webtorrent: [
+      'WebTorrent, P2P video and rooms across a failover',
+      'testing/e2e/clients/webtorrent/main.ts',
+    ],
   },
   sim: {
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],

@@ -19,15 +19,23 @@ const PIP_TIMEOUT_MS = 120_000
 const WEBTORRENT_PACKAGE_JSON = {
   name: 'webtorrent-clients',
   private: true,
-  dependencies: { 'bittorrent-tracker': '11.2.3', webtorrent: '3.0.21', 'playwright-core': '1.66.0' },
+  dependencies: {
+    '@trystero-p2p/torrent': '0.26.0',
+    'bittorrent-tracker': '11.2.3',
+    'hls.js': '1.7.5',
+    'p2p-media-loader-hlsjs': '2.3.1',
+    p2pt: '1.6.2',
+    'playwright-core': '1.66.0',
+    webtorrent: '3.0.21',
+  },
   // Use versions without install scripts. node-datachannel 0.32 downloads its binary, and ip-set 3 runs pnpm
   // through npx.
   overrides: { 'node-datachannel': '0.33.4', 'ip-set': '2.2.0' },
 }
 
 /**
- * Installs WebTorrent and returns the folder that contains its node_modules. Rejects with npm's last error
- * line.
+ * Installs WebTorrent and the other clients of its tracker protocol, and returns the folder that contains
+ * their node_modules. Rejects with npm's last error line.
  */
 export function webTorrentPackages(): Promise<string> {
   const json = JSON.stringify(WEBTORRENT_PACKAGE_JSON)

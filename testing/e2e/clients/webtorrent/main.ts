@@ -1,33 +1,33 @@
 // Entry point of `npm run e2e -- webtorrent`. Real WebTorrent clients, in Node.js and in Chromium, find each
-// other through different replicas and transfer a file over WebRTC, also after a replica is killed. The
-// cluster is their only peer source, and the test network is isolated.
+// other through different replicas and transfer a file over WebRTC, also after a replica is killed. So do
+// pages with the libraries for video and rooms (rooms.ts). The cluster is their only peer source, and the
+// test network is isolated.
 
+import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
+import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
-import { afterSuite, onFailure } from '@skep/testing/harness/scenarios.ts'
+import { treeAt } from '@skep/testing/harness/release.ts'
+import { afterSuite, HAS_NAME_PATTERN, NO_TIMEOUT, onFailure } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { reportMissingPrerequisite } from '@skep/testing/prerequisites.ts'
 import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
-import {
-  type BrowserPeerFactory,
-  launchChromium,
-  sha256Of,
-  startNodePeer,
-  type WebTorrentPeer,
-} from './peers.ts'
+import { launchBrowser } from './browser.ts'
+import { openBrowserPeer, sha256Of, startNodePeer, type WebTorrentPeer } from './peers.ts'
+import { announceUrlOf, roomScenarios, testRooms } from './rooms.ts'
 import { testTrackerClients } from './tracker-clients.ts'
 
 /** Timeout per step. An attempt to connect takes up to 20 s, because WebRTC waits for ICE candidates. */
 const STEP_TIMEOUT_MS = 90_000
 
-type Step = { readonly name: string; readonly run: () => Promise<unknown> }
+type Options = { full?: true; meetingSeconds: number; tree?: string }
 
 async function transferFile(
   from: WebTorrentPeer,
@@ -51,61 +51,33 @@ async function describeReplica({ name, address, program }: Replica): Promise<str
   return `${name}: seeders ${seeders}, leechers ${leechers}, ${counted.map((one) => one.join(' ')).join(', ')}`
 }
 
-function buildSteps(
-  replicas: Replicas,
-  packages: string,
-  node: WebTorrentPeer,
-  pages: BrowserPeerFactory | undefined,
-): Step[] {
-  const [first, second, third] = replicas.all.map(({ address }) => `ws://${address}:8168/announce`) as [
-    string,
-    string,
-    string,
-  ]
-  const all: Step[] = [
-    {
-      name: 'bittorrent-tracker in Node, two replicas',
-      run: () => testTrackerClients(packages, [first, second]),
-    },
-  ]
-  if (pages === undefined) return all
-  const open = Promise.all(['page A', 'page B', 'page C'].map((name) => pages.open(name)))
-  return [
-    ...all,
-    {
-      name: 'Node.js seeds and a browser downloads, on different replicas',
-      run: async () => transferFile(node, [first], (await open)[1]!, [second], 3),
-    },
-    {
-      name: 'one browser seeds and another downloads, on different replicas; UDP scrapes count them',
-      run: async () => {
-        const [a, b] = await open
-        const infoHash = await transferFile(a!, [first, third], b!, [second], 5)
-        const { address } = replicas.all[2]!
-        await until(
-          'a UDP scrape counts two seeders',
-          10_000,
-          async () => (await scrape(address, 6969, Buffer.from(infoHash, 'hex')))?.seeders === 2,
-        )
-      },
-    },
-    {
-      name: 'browsers find each other through the remaining replicas after the first is killed',
-      run: async () => {
-        const [a, , c] = await open
-        await replicas.kill(replicas.all[0]!)
-        await transferFile(a!, [first, third], c!, [second], 7)
-      },
-    },
-  ]
+async function countCrossingOffers(): Promise<number> {
+  const all = await Promise.all(replicas.all.map((replica) => trackerStats(replica, replica.address)))
+  return all.reduce((sum, stats) => sum + stats!.webSocket.offersCrossing!, 0)
+}
+
+function step(name: string, run: (t: TestContext) => Promise<unknown>, timeout = STEP_TIMEOUT_MS): void {
+  test(name, { timeout }, async (t) => {
+    for (const replica of replicas.all) onFailure(t, () => describeReplica(replica))
+    await run(t)
+  })
 }
 
 const command = suiteCommand(
   'webtorrent',
-  'Test a cluster with WebTorrent clients in Node.js and Chromium. Needs Linux and root.',
+  'Test a cluster with WebTorrent, p2p-media-loader, Trystero and p2pt. Needs Linux, root and Chromium.',
 )
+  .option('--full', 'Also test rooms without a fault, with silent peers and with a frozen replica.')
+  // The default is too short for pages that wait for an interval of two minutes.
+  .option(
+    '--meeting-seconds <n>',
+    'Time within which two pages must meet.',
+    integerArgumentParser(1, 600),
+    60,
+  )
+  .option('--tree <directory>', 'Installed checkout whose tracker is tested. Default: this one.')
 
-const { folder } = await enterSuite(command, {
+const { folder, options } = await enterSuite<Options>(command, {
   namespaces: 'required',
   async prepare() {
     await webTorrentPackages()
@@ -118,21 +90,60 @@ const { folder } = await enterSuite(command, {
 })
 const packages = await webTorrentPackages()
 const replicas = new Replicas(folder, await buildNetwork(['r0', 'r1', 'r2']), false, [])
+if (options.tree !== undefined) replicas.tree = treeAt(options.tree)
 replicas.watchHealth()
 // Chromium exposes only the address of the default route to pages, so add one.
 spawnSync('ip', ['route', 'add', 'default', 'dev', 'hub'])
 replicas.bootstrap(3)
-const pages = process.env.SKEP_E2E_CHROMIUM === undefined ? undefined : await launchChromium(packages)
+const browser = process.env.SKEP_E2E_CHROMIUM === undefined ? undefined : await launchBrowser(packages)
 const node = await startNodePeer(packages, folder)
 await replicas.waitUntilServing()
+const [first, second, third] = replicas.all.map(announceUrlOf) as [string, string, string]
 
-for (const { name, run } of buildSteps(replicas, packages, node, pages))
-  test(name, { timeout: STEP_TIMEOUT_MS }, async (t) => {
-    for (const replica of replicas.all) onFailure(t, () => describeReplica(replica))
-    await run()
+step('bittorrent-tracker in Node, two replicas', () => testTrackerClients(packages, [first, second]))
+
+if (browser !== undefined) {
+  const pages = Promise.all(['page A', 'page B', 'page C'].map((name) => openBrowserPeer(browser, name)))
+
+  // The seeder gathers its offers while the browser's offer arrives (findings/webtorrent-crossed-offers.sh).
+  step(
+    'Node.js seeds and a browser downloads, on different replicas, although their offers cross',
+    async () => {
+      const browserPeer = (await pages)[1]!
+      const before = await countCrossingOffers()
+      await transferFile(node, [first], browserPeer, [second], 3)
+      // The transfer alone proves nothing, because the next announce would repair the link.
+      assert.ok((await countCrossingOffers()) > before, 'the tracker held back no offer')
+    },
+  )
+
+  step('one browser seeds and another downloads, on different replicas; UDP scrapes count them', async () => {
+    const [a, b] = await pages
+    const infoHash = await transferFile(a!, [first, third], b!, [second], 5)
+    const { address } = replicas.all[2]!
+    await until(
+      'a UDP scrape counts two seeders',
+      10_000,
+      async () => (await scrape(address, 6969, Buffer.from(infoHash, 'hex')))?.seeders === 2,
+    )
   })
 
+  for (const scenario of roomScenarios(replicas))
+    if (scenario.isInDefaultTier || options.full || HAS_NAME_PATTERN)
+      step(
+        `pages meet, and again after they lose their link, ${scenario.name}`,
+        (t) => testRooms(t, browser, scenario, options.meetingSeconds * 1000),
+        NO_TIMEOUT.timeout,
+      )
+
+  step('browsers find each other through the remaining replicas after the first is killed', async () => {
+    const [a, , c] = await pages
+    await replicas.kill(replicas.all[0]!)
+    await transferFile(a!, [first, third], c!, [second], 7)
+  })
+}
+
 afterSuite(async () => {
-  await pages?.close()
+  await browser?.close()
   await replicas.killAll()
 })

@@ -2,12 +2,10 @@
 // except trackers is disabled, and no STUN servers are used.
 
 import { createHash } from 'node:crypto'
-import { mkdtempSync, readFileSync } from 'node:fs'
-import { createServer } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
 import { pathToFileURL } from 'node:url'
-import { launchOptions } from '@skep/testing/harness/chromium.ts'
+import type { Browser } from './browser.ts'
 
 export type WebTorrentPeer = {
   readonly name: string
@@ -83,9 +81,8 @@ export async function startNodePeer(packages: string, folder: string): Promise<W
   }
 }
 
-/** The test page. It is a string because this project is compiled without DOM types. */
-const PAGE_HTML = `<!doctype html><meta charset="utf-8"><title>WebTorrent</title><script type="module">
-import WebTorrent from '/webtorrent.min.js'
+/** The script of a page. It is a string because this project is compiled without DOM types. */
+const PAGE_SCRIPT = `import WebTorrent from 'webtorrent'
 const client = new WebTorrent(${JSON.stringify(CLIENT_OPTIONS)})
 client.on('error', (error) => console.error(error.message))
 window.seed = (salt, announce) => new Promise((resolve) => {
@@ -98,54 +95,17 @@ window.load = (infoHash, announce) => new Promise((resolve, reject) => {
     const hash = await crypto.subtle.digest('SHA-256', bytes)
     resolve([...new Uint8Array(hash)].map((byte) => byte.toString(16).padStart(2, '0')).join(''))
   }))
-})
-window.ready = true
-</script>`
+})`
 
-type Page = {
-  goto(url: string): Promise<unknown>
-  waitForFunction(expression: string): Promise<unknown>
-  evaluate(expression: string): Promise<unknown>
-  on(event: 'console', then: (message: { text(): string }) => void): void
-  close(): Promise<void>
-}
-type Browser = { newPage(): Promise<Page>; close(): Promise<void> }
-
-export type BrowserPeerFactory = { open(name: string): Promise<WebTorrentPeer>; close(): Promise<void> }
-
-/** Launches Chromium. Each opened page is a separate WebTorrent peer. */
-export async function launchChromium(packages: string): Promise<BrowserPeerFactory> {
-  const modules = join(packages, 'node_modules')
-  const { chromium } = (await import(pathToFileURL(join(modules, 'playwright-core', 'index.mjs')).href)) as {
-    chromium: { launch(options: object): Promise<Browser> }
-  }
-  const script = readFileSync(join(modules, 'webtorrent', 'dist', 'webtorrent.min.js'))
-  const server = createServer((request, response) => {
-    const isScript = request.url === '/webtorrent.min.js'
-    response.setHeader('content-type', isScript ? 'text/javascript' : 'text/html')
-    response.end(isScript ? script : PAGE_HTML)
-  })
-  await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
-  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
-  const browser = await chromium.launch(launchOptions())
+/** Starts a peer in a new page. */
+export async function openBrowserPeer(browser: Browser, name: string): Promise<WebTorrentPeer> {
+  const page = await browser.open(name, PAGE_SCRIPT)
+  const call = (what: string, ...given: unknown[]): Promise<string> =>
+    page.evaluate(`window.${what}(...${JSON.stringify(given)})`)
   return {
-    async open(name) {
-      const page = await browser.newPage()
-      page.on('console', (message) => process.stderr.write(`${name}: ${message.text()}\n`))
-      await page.goto(url)
-      await page.waitForFunction('window.ready === true')
-      const call = (what: string, ...given: unknown[]): Promise<string> =>
-        page.evaluate(`window.${what}(...${JSON.stringify(given)})`) as Promise<string>
-      return {
-        name,
-        seed: (salt, announce) => call('seed', salt, announce),
-        load: (infoHash, announce) => call('load', infoHash, announce),
-        close: () => page.close(),
-      }
-    },
-    async close() {
-      await browser.close()
-      server.close()
-    },
+    name,
+    seed: (salt, announce) => call('seed', salt, announce),
+    load: (infoHash, announce) => call('load', infoHash, announce),
+    close: () => page.close(),
   }
 }
