@@ -10,11 +10,11 @@ function fits({ burst, refillMs }: RateLimit, admitted: readonly { atMs: number 
   return admitted.every(({ atMs }, i) => admitted.length - i + 1 <= burst + (nowMs - atMs) / refillMs)
 }
 
-test('admits exactly the requests that keep every period within the limits of the key and the total', () => {
+test('admits exactly the requests that keep every period within the limits of the key and the total', async () => {
   // With a power of two as the interval, fractions of tokens are exact.
   const limits = fc.record({ burst: fc.integer({ min: 1, max: 6 }), refillMs: fc.constantFrom(1, 4, 16, 64) })
   const requests = fc.array(fc.tuple(fc.nat(3), fc.nat(8)), { size: 'large' })
-  fc.assert(
+  await fc.assert(
     fc.property(limits, fc.option(limits), requests, (limit, total, requests) => {
       const limiter = new KeyedRateLimiter<number>({ ...limit, ...(total && { total }) }, 4)
       const admitted: { key: number; atMs: number }[] = []

@@ -31,11 +31,13 @@ test('a code survives a key rotation, but not the removal of its key or token', 
   assert.equal(replicaWith(['old'], []).redeem(code, 'r1', 0), null)
 })
 
-test('rejects changed, truncated and arbitrary codes', () => {
+test('rejects changed, truncated and arbitrary codes', async () => {
   const replica = replicaWith(['key'])
   const bytes = Buffer.from(replica.issue(TOKEN, 'r1', 0), 'base64url')
   for (const [i, byte] of bytes.entries())
     for (const damaged of [bytes.with(i, byte ^ 1), bytes.subarray(0, i)])
       assert.equal(replica.redeem(Buffer.from(damaged).toString('base64url'), 'r1', 0), null)
-  fc.assert(fc.property(fc.string({ maxLength: 200 }), (text) => replica.redeem(text, 'r1', 0) === null))
+  await fc.assert(
+    fc.property(fc.string({ maxLength: 200 }), (text) => replica.redeem(text, 'r1', 0) === null),
+  )
 })

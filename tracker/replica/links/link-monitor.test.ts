@@ -152,7 +152,7 @@ test('the first clean stop is no fault, but the second is', () => {
   }
 })
 
-test('no probe, however odd, throws or makes the probes of its recipient malformed', () => {
+test('no probe, however odd, throws or makes the probes of its recipient malformed', async () => {
   const { run, monitors, now } = startPair()
   const number = fc.oneof(fc.double(), fc.integer(), fc.constantFrom(1e308, -1e308))
   const odd = (usual: fc.Arbitrary<unknown>) =>
@@ -166,7 +166,7 @@ test('no probe, however odd, throws or makes the probes of its recipient malform
     fc.uint8Array(),
     probe.map((json) => Buffer.from(JSON.stringify(json))),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(bodies, (body) => {
       monitors[0]!.receive(2, body, now())
       run(
