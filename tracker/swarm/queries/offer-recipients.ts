@@ -11,6 +11,9 @@ export const MAX_CANDIDATES = 2048
 /** Networks whose hashes are equal modulo this number count as one. */
 const NETWORK_SLOTS = 4096
 
+/** With three replicas, this many draws find a local candidate four times out of five. */
+const MAX_DRAWS_FOR_LOCAL = 4
+
 /** Returns a pseudorandom 32-bit number. */
 type Random = { drawRandom(): number }
 
@@ -70,14 +73,26 @@ export class RecipientOrder {
     }
   }
 
-  /** Removes and returns up to `count` candidates, the best first. */
-  take(count: number): number[] {
-    const { random } = this
+  /**
+   * Removes and returns up to `count` candidates, the best first. After the first distant one, it prefers
+   * those that are connected to this replica, because a relayed signal costs several times as much.
+   */
+  take(count: number, isLocal: (candidate: number) => boolean): number[] {
+    const { random, distant } = this
+    const distantCount = distant.size
     const taken: number[] = []
     for (let turn = random.drawRandom() & 1; taken.length < count; turn ^= 1) {
       const group = (turn === 0 ? this.neighborsFirst : this.distantFirst).find(({ size }) => size > 0)
       if (group === undefined) break
-      taken.push(group.takeAny(random))
+      const prefersLocal = group === distant && distant.size < distantCount
+      let position = group.drawPosition(random)
+      for (
+        let draws = 1;
+        prefersLocal && draws < MAX_DRAWS_FOR_LOCAL && !isLocal(group.at(position));
+        draws++
+      )
+        position = group.drawPosition(random)
+      taken.push(group.takeAt(position))
     }
     return taken
   }
@@ -98,8 +113,15 @@ class Candidates {
     return old
   }
 
-  takeAny(random: Random): number {
-    const position = (random.drawRandom() >>> 1) % this.size
+  at(position: number): number {
+    return this.items[position]!
+  }
+
+  drawPosition(random: Random): number {
+    return (random.drawRandom() >>> 1) % this.size
+  }
+
+  takeAt(position: number): number {
     return this.exchange(position, this.items[--this.size]!)
   }
 }

@@ -232,7 +232,10 @@ export class WebAnnouncer extends Announcer {
     for (let i = 0; i < w.selectedSlotCount; i++)
       order.add(i, peers6.detailOf(unitOfHandle(selectedPeerSlots[i]!), BROWSER_DETAIL_OFFSET))
     this.browserCount -= order.lateCount
-    this.recipients = order.take(want).map((i) => this.recipientAt(i))
+    const ownBit = this.localReplicaOwnerBit
+    const isLocal = (i: number) =>
+      (ownerReplicaMaskOf(peers6, unitOfHandle(selectedPeerSlots[i]!)) & ownBit) !== 0
+    this.recipients = order.take(want, isLocal).map((i) => this.recipientAt(i))
   }
 
   /** Describes the peer with this position among those that the selector has written. */

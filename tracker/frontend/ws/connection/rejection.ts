@@ -29,6 +29,8 @@ export function rejectWebSocket(socket: Duplex, head: RequestHead, rest: Buffer,
   server.handleUpgrade(request as unknown as IncomingMessage, socket, rest, (webSocket) => {
     const timer = setTimeout(() => webSocket.close(POLICY_VIOLATION, reason), CLOSE_AFTER_MS).unref()
     webSocket.on('error', () => {}).once('close', () => clearTimeout(timer))
+    // No work budget applies here, and no browser sends these before its first message.
+    webSocket.once('ping', () => webSocket.terminate()).once('pong', () => webSocket.terminate())
     webSocket.once('message', (data) => {
       const message = readWebRequest(data.toString())
       const action = message.kind === 'scrape' ? 'scrape' : 'announce'

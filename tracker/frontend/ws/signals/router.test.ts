@@ -158,3 +158,14 @@ test('a flood of 1,900 peers from one network gets no more offers than one other
   const flooded = takeRelayed(w).filter(({ to }) => to.startsWith('flood'))
   assert.ok(flooded.length < 25 && new Set(flooded.map(({ to }) => to)).size > 1, `${flooded.length} of 200`)
 })
+
+test('most offers stay on their replica, but the first of each announce has no preference', (t) => {
+  const w = replicaOfCluster(t)
+  for (let i = 0; i < 60; i++) w.addRemotePeer(`far${i}`, { from: addressOf(`9.9.${i}.9`) })
+  for (let i = 0; i < 30; i++) w.announce(new FakeClient(`7.7.${i}.7`), `local${i}`)
+  const sender = new FakeClient()
+  for (let i = 0; i < 100; i++) w.announce(sender, 'sender', FIVE_OFFERS)
+  const relayed = takeRelayed(w)
+  const firstCount = relayed.filter(({ offerId }) => offerId.startsWith('1')).length
+  assert.ok(firstCount > 50 && relayed.length < 200, `${firstCount} first offers among ${relayed.length}`)
+})
