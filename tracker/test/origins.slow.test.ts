@@ -10,7 +10,7 @@ const INFO_HASH = 'h'.repeat(20)
 
 test('the list of origins rejects and closes the pages of other sites, but no programs', async (t) => {
   const tracker = await startServingTracker(t, createTempDir(t))
-  const setOrigins = (list: string) => tracker.ctl('settings', 'set', `allow-origins=${list}`)
+  const setOrigins = (list: string) => tracker.ctl('settings', 'set', `allow-origins=${list}`, '--yes')
   let pageCount = 0
   const announceFrom = async (origin?: string) => {
     const url = `ws://127.0.0.1:${tracker.ports.http}/tracker/socket`
@@ -37,6 +37,13 @@ test('the list of origins rejects and closes the pages of other sites, but no pr
   assert.equal((await announceFrom('https://www.a.example')).failure, undefined)
   assert.equal((await announceFrom()).failure, undefined)
   assert.match((await httpGet(tracker.ports.http, '/metrics')).text, /event="denied_origin"} 2\n/)
+
+  const pinging = new WebSocket(`ws://127.0.0.1:${tracker.ports.http}/announce`, {
+    origin: 'https://b.example',
+  })
+  await once(pinging, 'open')
+  pinging.ping()
+  assert.equal((await once(pinging, 'close'))[0], 1006, 'a rejected socket that pings gets no close frame')
 
   await setOrigins('')
   assert.equal((await announceFrom('https://b.example')).failure, undefined)
