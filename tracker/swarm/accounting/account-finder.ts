@@ -11,6 +11,8 @@ import { hashPeerId, hashTotals } from './announce.ts'
 
 /** An announce with unchanged totals is committed after this many maximum intervals. */
 export const MAX_INTERVALS_WITHOUT_COMMIT = 1.5
+/** The same for a browser. Only commits credit its seed time, so it loses this much if its replica stops. */
+const MAX_WEB_INTERVALS_WITHOUT_COMMIT = 0.5
 
 export class AccountFinder {
   private readonly store: Store
@@ -32,9 +34,10 @@ export class AccountFinder {
     if (index < 0) return true
     const account = store.accounts.peek(index)
     const idleSeconds = (idleBucketsOf(store, account) * TIME_BUCKET_MS) / 1000
+    const maxIntervals = account.isWebPeer ? MAX_WEB_INTERVALS_WITHOUT_COMMIT : MAX_INTERVALS_WITHOUT_COMMIT
     return (
       account.totalsHash !== hashTotals(words, body) ||
-      idleSeconds > store.control.intervalMaxSeconds * MAX_INTERVALS_WITHOUT_COMMIT
+      idleSeconds > store.control.intervalMaxSeconds * maxIntervals
     )
   }
 

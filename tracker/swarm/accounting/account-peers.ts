@@ -9,7 +9,10 @@ export type AccountPeers = {
   isInSwarm(account: Account): boolean
   /** False while the torrent moves between shards. Neither may then credit seed time, or both would. */
   isServed(account: Account): boolean
-  /** Returns the number of time buckets since the client's last announce, or null if no peer is a seeder. */
+  /**
+   * Returns the number of time buckets since the client's last announce, or null if no peer is a seeder. It
+   * ignores browsers: their replica refreshes them, and several users may announce one peer ID.
+   */
   seederAgeOf(account: Account): number | null
   /**
    * Tells whether an announce comes from the peer's address and port, or only from its address (IPv6: /64).

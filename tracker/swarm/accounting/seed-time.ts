@@ -4,6 +4,7 @@
 // An idle seeder's announces are refreshes, which only renew the time bucket of its peer. The sweep over the
 // accounts notes each of them in the client's session. That time is *pending* until the client's next
 // committed announce, or until its account expires. It needs no commit and no line in the feed of its own.
+// A browser has no such refreshes, and is credited only by its commits.
 //
 // One session of a client holds the time up to which it is counted. A second address family, the second swarm
 // of a hybrid torrent and a repeated announce therefore add nothing.

@@ -47,11 +47,7 @@ export function accountPeersOf(
       }
       const ageOf = (v6: boolean, unit: number): number =>
         unit < 0 ? Number.POSITIVE_INFINITY : store.bucketsSince(store.peersOf(v6).timeBucketOf(unit))
-      const age = Math.min(
-        ageOf(false, seederSlotOf(false)),
-        ageOf(true, seederSlotOf(true)),
-        ageOf(true, findWebPeer(store, k, account, true)),
-      )
+      const age = Math.min(ageOf(false, seederSlotOf(false)), ageOf(true, seederSlotOf(true)))
       return Number.isFinite(age) ? age : null
     },
     lastAnnounceOf(account) {
