@@ -209,7 +209,10 @@ export class WebTracker {
     peer?.activity.recordAnnounce(nowMs)
     // Seeders send no offers to a seeder, so only the connection that gets the offers decides this.
     const first = peer?.connections[0] ?? client
-    const state = first === client ? announce : { ...announce, seeder: peer!.announcedState.seeder }
+    const state =
+      first === client
+        ? announce
+        : { ...announce, seeder: peer!.announcedState.seeder, reportsSeeding: announce.seeder }
     if (isStopped) record.writeRemoval(key, state)
     else record.writePut(key, state, first, false, flag)
     record.request.numwant = recipientCountFor(offers)

@@ -55,7 +55,7 @@ export class Announce implements Report {
   constructor(store: Store, words: Int32Array, at: number) {
     const header = words[at]!
     const body = loggedBodyOffset(words, at)
-    // The record has 0 for a leecher that sent no `left`, and for every WebSocket peer.
+    // The record has 0 for a leecher that sent no `left`, and for a browser that is stored as a leecher.
     const minLeft = (header & SEEDER_FLAG) === 0 ? 1 : 0
     this.header = header
     this.passkey = words[body + PASSKEY]!

@@ -19,6 +19,12 @@ import {
 import { WORDS_PER_CHANGE_RECORD } from '../../../threads/ring.ts'
 import type { AnnouncedState, Client } from './registry.ts'
 
+/**
+ * The `left` of a connection that has bytes left although its peer is a seeder. It keeps the connection from
+ * earning seed time. A seeder's `left` of 1 has another meaning (swarm/peers/uncounted-seeders.ts).
+ */
+const SOME_BYTES_LEFT = 2n
+
 /** Scratch space: each call overwrites what the previous one has written. */
 export class WebChangeRecord {
   readonly words = new Int32Array(WORDS_PER_CHANGE_RECORD)
@@ -72,6 +78,8 @@ export class WebChangeRecord {
     writeWebChangeRecord(words, kind, flags | (state?.seeder ? SEEDER_FLAG : 0), this.peerId, this.infoHash)
     bytes.writeBigUInt64BE(BigInt(state?.downloadedBytes ?? 0), CHANGE.offsets.downloaded * 4)
     bytes.writeBigUInt64BE(BigInt(state?.uploadedBytes ?? 0), CHANGE.offsets.uploaded * 4)
+    const hasHiddenBytesLeft = state?.seeder && state.reportsSeeding === false
+    bytes.writeBigUInt64BE(hasHiddenBytesLeft ? SOME_BYTES_LEFT : 0n, CHANGE.offsets.left * 4)
     request.words = words
     request.at = 0
   }

@@ -41,18 +41,18 @@ export function hasPasskey(client: Client): boolean {
 
 /** The state from a peer's most recent announce. */
 export type AnnouncedState = {
+  /** The peer's first connection decides this. */
   readonly seeder: boolean
+  /** What this connection has reported. If it is absent, that is `seeder`. */
+  readonly reportsSeeding?: boolean
   readonly downloadedBytes: number
   readonly uploadedBytes: number
 }
 
 /** Copies the state from an announce, so that a peer does not keep the announce's offers in memory. */
-export function announcedStateOf({ seeder, downloadedBytes, uploadedBytes }: AnnouncedState): AnnouncedState {
-  return {
-    seeder,
-    downloadedBytes,
-    uploadedBytes,
-  }
+export function announcedStateOf(announce: AnnouncedState): AnnouncedState {
+  const { seeder, reportsSeeding = seeder, downloadedBytes, uploadedBytes } = announce
+  return { seeder, reportsSeeding, downloadedBytes, uploadedBytes }
 }
 
 export type WebPeer = {

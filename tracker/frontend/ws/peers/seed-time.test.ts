@@ -81,3 +81,12 @@ test("a user who has announced another seeder's peer ID does not earn that seede
   site.announce(ada, 'ann', { event: 'stopped', left: 0 })
   assert.deepEqual([site.finalSeedMinutesOf('ada'), site.finalSeedMinutesOf('bob')], [60, 0])
 })
+
+test('a second connection that has bytes left earns no seed time', (t) => {
+  const [site, ada] = startSeeding(t)
+  const bob = site.connect('bob')
+  site.keepAnnouncing(1200, [ada, 0], [bob, 5])
+  site.tracker.onClientClosed(ada)
+  site.tracker.onClientClosed(bob)
+  assert.equal(site.finalSeedMinutesOf('bob'), 0)
+})
