@@ -323,7 +323,7 @@ export class WebTracker {
         isStopped || !(outcomes.isTemporaryFailure(outcome) || outcome === outcomes.DENIED_TORRENT)
       if (departs && peer !== undefined && registry.unregister(peer, client)) {
         // A browser does not repeat its leave, so the removal carries its final transfer totals.
-        if (isStopped) peer.announcedState = announcedStateOf(request)
+        if (isStopped) peer.announcedState = announcedStateOf(request, this.nowMs)
         this.upkeep.markOutdated(peer)
       }
       // A failure response has the longest interval.

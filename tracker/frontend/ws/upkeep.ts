@@ -177,7 +177,7 @@ export class PeerUpkeep {
         const peer = registry.get(key)
         if (peer === undefined || !this.writeAdmittedPeer(peer, nowMs)) {
           const { announcedState, lastAnnouncingClient } = peer ?? outdated
-          record.writeRemoval(key, announcedState)
+          record.writeRemoval(key, announcedState, nowMs - (announcedState?.announcedAtMs ?? nowMs))
           if (lastAnnouncingClient !== undefined) record.admitOnBehalfOf(lastAnnouncingClient, nowMs)
         }
         if (!queueChange(outdated)) break

@@ -47,6 +47,8 @@ export class Announce implements Report {
   readonly endpoint: number
   readonly isIpv6: boolean
   readonly now: number
+  /** When the client announced. That is before `now` if a replica removes a browser on its behalf. */
+  readonly announcedAt: number
   private readonly words: Int32Array
   private readonly at: number
   private readonly body: number
@@ -71,6 +73,8 @@ export class Announce implements Report {
     this.endpoint = hashEndpoint(header >>> 16, words, at + 1, body)
     this.isIpv6 = (header & IPV6_FLAG) !== 0
     this.now = store.timeSeconds
+    // The removal of a browser has the seconds since its last announce in place of a key.
+    this.announcedAt = this.now - (isWebPeer(header) && isLeave(header) ? words[body + KEY]! : 0)
     this.words = words
     this.at = at
     this.body = body

@@ -62,7 +62,7 @@ export class SessionLedger {
     const seedSeconds = endSeeding(
       store,
       before.find(isSeeding),
-      wasInSwarm && continuesSeeding(announce) ? announce.now : null,
+      wasInSwarm && continuesSeeding(announce) ? announce.announcedAt : null,
     )
     const credit = applyReport(after, announce, {
       blankSession,

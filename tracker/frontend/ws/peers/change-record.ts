@@ -56,9 +56,13 @@ export class WebChangeRecord {
     this.words[CHANGE.offsets.key] = this.announcer.browserDetailOf(first.from, isLate)
   }
 
-  /** Writes the record that removes a peer, with its final transfer totals if they are known. */
-  writeRemoval(key: string, state?: AnnouncedState): void {
+  /**
+   * Writes the record that removes a peer, with its final transfer totals if they are known. `silenceMs` is
+   * the time since their announce, which earns no seed time.
+   */
+  writeRemoval(key: string, state?: AnnouncedState, silenceMs = 0): void {
     this.write(KIND_REMOVE_PEER, 0, key, state)
+    this.words[CHANGE.offsets.key] = Math.ceil(silenceMs / 1000)
   }
 
   /** Writes the record that removes all peers of this replica. */

@@ -28,7 +28,7 @@ export interface Client {
   /** The text of that passkey, which other shards need. */
   readonly passkey?: string | null
   /** The connection's peers, each with the state that this connection has last announced. */
-  readonly announcedPeers: Map<WebPeer, AnnouncedState>
+  readonly announcedPeers: Map<WebPeer, AcceptedState>
   /** True if the connection has peers in other shards. */
   hasRemotePeers?: boolean
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
@@ -49,10 +49,13 @@ export type AnnouncedState = {
   readonly uploadedBytes: number
 }
 
+/** A state with the time of its announce, which the tracker has accepted. */
+export type AcceptedState = AnnouncedState & { readonly announcedAtMs: number }
+
 /** Copies the state from an announce, so that a peer does not keep the announce's offers in memory. */
-export function announcedStateOf(announce: AnnouncedState): AnnouncedState {
+export function announcedStateOf(announce: AnnouncedState, announcedAtMs: number): AcceptedState {
   const { seeder, reportsSeeding = seeder, downloadedBytes, uploadedBytes } = announce
-  return { seeder, reportsSeeding, downloadedBytes, uploadedBytes }
+  return { seeder, reportsSeeding, downloadedBytes, uploadedBytes, announcedAtMs }
 }
 
 export type WebPeer = {
@@ -64,7 +67,7 @@ export type WebPeer = {
   connections: Client[]
   /** The peer's connection that announced most recently. */
   lastAnnouncingClient: Client
-  announcedState: AnnouncedState
+  announcedState: AcceptedState
   readonly activity: PeerActivity
   /** True if the peer was late at its last check. The table gets this value. */
   isLate: boolean
@@ -102,7 +105,7 @@ export class PeerRegistry {
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
   register(infoHashAndPeerId: string, client: Client, announce: AnnouncedState, nowMs: number): boolean {
-    const announcedState = announcedStateOf(announce)
+    const announcedState = announcedStateOf(announce, nowMs)
     let peer = this.peersByKey.get(infoHashAndPeerId)
     const isKnown = peer !== undefined && client.announcedPeers.has(peer)
     if (!isKnown && client.announcedPeers.size >= MAX_TORRENTS_PER_CLIENT) return false

@@ -90,3 +90,16 @@ test('a second connection that has bytes left earns no seed time', (t) => {
   site.tracker.onClientClosed(bob)
   assert.equal(site.finalSeedMinutesOf('bob'), 0)
 })
+
+for (const end of ['falls silent', 'closes its socket', 'closes its socket after a denial'])
+  test(`a browser that ${end} is credited up to its last accepted announce`, (t) => {
+    const [site, ada] = startSeeding(t)
+    site.keepAnnouncing(600, [ada, 0])
+    if (end.endsWith('denial')) {
+      site.replica.applyEntry(accessListChangeEntry(DENY_LIST, 'add', 0, Buffer.from(INFO_HASH)))
+      site.keepAnnouncing(600, [ada, 0])
+    }
+    site.advanceSeconds(100)
+    if (end.startsWith('closes')) site.tracker.onClientClosed(ada)
+    assert.equal(site.finalSeedMinutesOf('ada'), 10)
+  })
