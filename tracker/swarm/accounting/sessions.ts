@@ -56,7 +56,7 @@ export type Credit = ByteTotals & {
   seedSeconds: number
   completed: boolean
   /** Why reported bytes were ignored, or null. A `stale` report is covered by a later one. */
-  ignoredBecause: 'stale' | 'implausible' | 'full' | null
+  ignoredBecause: 'stale' | 'implausible' | 'full' | 'too many sessions' | null
   /**
    * True if its session was rolled back, so that the feed may have delivered all but its seed time before.
    */
@@ -304,10 +304,11 @@ class SessionUpdate {
   private open(baseline: ByteTotals): Session | null {
     const { sessions } = this
     const session = this.context.blankSession
-    if (!this.context.mayOpenSession() || sessions.length >= MAX_SESSIONS_PER_PEER_ID) {
+    const isAtLimit = sessions.length >= MAX_SESSIONS_PER_PEER_ID
+    if (isAtLimit || !this.context.mayOpenSession()) {
       const ended = sessions.find((other) => !isActive(other) && !this.isRecent(other.changedAt))
       if (ended === undefined) {
-        this.credit.ignoredBecause = 'full'
+        this.credit.ignoredBecause = isAtLimit ? 'too many sessions' : 'full'
         return null
       }
       sessions.splice(sessions.indexOf(ended), 1)
