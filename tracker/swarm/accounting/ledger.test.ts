@@ -352,3 +352,12 @@ test('a peer ID with too many sessions does not count as a full table', () => {
     [32, 0],
   )
 })
+
+test('lowering the maximum interval keeps the sessions of waiting clients, although space is short', () => {
+  const site = new TestSite()
+  const count = maxAccounts(SMALL_LIMITS) / 4
+  for (let peerId = 1; peerId <= count; peerId++) site.announce({ peerId, port: peerId }, START)
+  site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
+  site.advanceSeconds(600)
+  assert.equal(site.store.sessions.state.count, count)
+})

@@ -25,6 +25,7 @@ import {
   continuesSeeding,
   endSeeding,
   isSeeding,
+  longestIntervalSecondsOf,
   PEER_LIFETIME_INTERVALS,
 } from './seed-time.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Session } from './sessions.ts'
@@ -126,7 +127,7 @@ export class SessionLedger {
 
   /** The longest time between two committed announces of a stored peer. */
   private get maxCommitGapSeconds(): number {
-    return (MAX_INTERVALS_WITHOUT_COMMIT + PEER_LIFETIME_INTERVALS) * this.store.control.intervalMaxSeconds
+    return (MAX_INTERVALS_WITHOUT_COMMIT + PEER_LIFETIME_INTERVALS) * longestIntervalSecondsOf(this.store)
   }
 
   /** The remaining time for which every client counts as forgotten. */

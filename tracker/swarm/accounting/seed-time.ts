@@ -128,11 +128,14 @@ export function seedTimeCredit(seedSeconds: number): Credit {
   return { downloaded: 0, uploaded: 0, seedSeconds, completed: false, ignoredBecause: null }
 }
 
+/** The longest interval that a stored peer may have got, even if the setting was lowered since. */
+export function longestIntervalSecondsOf({ control }: Store): number {
+  return Math.max(control.intervalMaxSeconds, control.formerIntervalMaxSeconds)
+}
+
 /** A silence after which the peer would have expired does not count, even if a restore has kept the peer. */
-function seedSecondsUntil({ control }: Store, session: Session, time: number): number {
+function seedSecondsUntil(store: Store, session: Session, time: number): number {
   const gap = time - session.seenAt
-  const maxGap =
-    PEER_LIFETIME_INTERVALS * Math.max(control.intervalMaxSeconds, control.formerIntervalMaxSeconds) +
-    SWEEP_DELAY_SECONDS
+  const maxGap = PEER_LIFETIME_INTERVALS * longestIntervalSecondsOf(store) + SWEEP_DELAY_SECONDS
   return session.pendingSeedSeconds + (gap > 0 && gap <= maxGap ? gap : 0)
 }
