@@ -5,7 +5,8 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { Authenticator } from '../../announce/auth/authenticator.ts'
-import { RequestCounts, sumRequestCounts } from '../../announce/counts.ts'
+import { ANNOUNCE_REQUEST, RequestCounts, sumRequestCounts, UDP } from '../../announce/counts.ts'
+import { NO_LEADER } from '../../announce/outcomes.ts'
 import { ChangeAdmission } from '../../announce/ratelimit/admission.ts'
 import { sumCounters } from '../../frontend/udp/socket/counters.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
@@ -120,4 +121,24 @@ test('reports a passkey whose joins are rejected because it has its share of the
   assert.equal(faultAfter(), '')
   assert.equal(admission.decide(site.changeRecordOf({}), 0, 8, 0, false), 'reject')
   assert.deepEqual([faultAfter(10), faultAfter()], ['table_full', ''])
+})
+
+test('a full WebSocket limit hides no other fault, and keeps no replica with a stalled disk ready', () => {
+  const { store } = new TestSite()
+  const counts = new RequestCounts()
+  const meter = new ResultMeter()
+  const http = { webSocketsRefused: 0 }
+  const faultWith = (status: object = {}) => {
+    http.webSocketsRefused++
+    const counters = { ...sumRequestCounts([counts]), udp: sumCounters([]), http }
+    meter.measure(counters, store, { ...IDLE_STATUS, ...status }, true)
+    return meter.fault
+  }
+  assert.deepEqual([faultWith(), faultWith()], ['', 'websockets_full'])
+  counts.add(ANNOUNCE_REQUEST, UDP, NO_LEADER)
+  assert.equal(faultWith(), 'requests_failing')
+  store.incrementCounter('accounts_refused_full')
+  assert.equal(faultWith(), 'accounting_full')
+  faultWith({ diskWaitMs: 9000, members: [{ serving: true, fault: 'websockets_full' }] })
+  assert.equal(meter.isStalled, true)
 })

@@ -102,7 +102,10 @@ export class ResultMeter {
       wasStalled: this.isStalled,
     })
     const hasHealthyMember = status.members.some(
-      (m) => !m.isLocalReplica && m.serving && (!failsRequests(m) || isTableFault(m.fault)),
+      (m) =>
+        !m.isLocalReplica &&
+        m.serving &&
+        (!failsRequests(m) || isTableFault(m.fault) || m.fault === 'websockets_full'),
     )
     this.isStalled = isCommitOverdue(status) || (this.hasDiskFault && hasHealthyMember)
   }
@@ -115,11 +118,12 @@ const RULES: readonly ((facts: Facts) => ReplicaFault | null)[] = [
   slowDisk,
   fullTable,
   fullHttpPort,
-  fullWebSocketSlots,
   fullWebTorrentCapacity,
   fullAccounting,
   failingRequests,
-  lackOfRoom,
+  userWithoutRoom,
+  fullWebSocketSlots,
+  nearlyFullTables,
 ]
 
 /** Returns the fault of the first rule that applies, or '' if none does. */
@@ -154,6 +158,7 @@ function fullHttpPort({ recent, counters }: Facts): ReplicaFault | null {
   return counters.http?.refusingNow || recent.portFull > 0 ? 'http_full' : null
 }
 
+/** One address can cause this, so it must not hide other faults. */
 function fullWebSocketSlots({ recent }: Facts): ReplicaFault | null {
   return recent.webSocketsFull > 0 ? 'websockets_full' : null
 }
@@ -171,11 +176,12 @@ function failingRequests({ recent, failedShare }: Facts): ReplicaFault | null {
   return recent.overloaded > recent.unserved ? 'overloaded' : 'requests_failing'
 }
 
-/**
- * These states last for long, so they must not hide other faults. Refused clients may be silent for an hour.
- */
-function lackOfRoom({ store, accountingRoom }: Facts): ReplicaFault | null {
-  if (accountingRoom.isAbove(store, 1)) return 'accounting_full'
+/** This state lasts for long, so it must not hide other faults. Refused clients may be silent for an hour. */
+function userWithoutRoom({ store, accountingRoom }: Facts): ReplicaFault | null {
+  return accountingRoom.isAbove(store, 1) ? 'accounting_full' : null
+}
+
+function nearlyFullTables({ store, accountingRoom }: Facts): ReplicaFault | null {
   if (accountingRoom.isAbove(store, NEARLY_FULL_FRACTION)) return 'accounting_nearly_full'
   return store.isNearlyFull ? 'table_nearly_full' : null
 }
