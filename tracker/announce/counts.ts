@@ -34,7 +34,8 @@ const SHARED_ADDRESS = SHARED_ANNOUNCES + 1
 const LAST_SHARED_ANNOUNCE_MS = SHARED_ADDRESS + 5
 const DROPPED_REFRESHES = LAST_SHARED_ANNOUNCE_MS + 1
 const JOINS_OVER_SHARE = DROPPED_REFRESHES + 1
-const FIRST_CLIENT = JOINS_OVER_SHARE + 1
+const JOINS_NEAR_SHARE = JOINS_OVER_SHARE + 1
+const FIRST_CLIENT = JOINS_NEAR_SHARE + 1
 
 /** The first two words of the peer IDs of `skep bench` and of the k6 scripts. */
 const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(
@@ -102,6 +103,11 @@ export class RequestCounts {
   addJoinOverShare(): void {
     this.values[JOINS_OVER_SHARE]!++
   }
+
+  /** Counts a join whose sender and table are both close to that point. */
+  addJoinNearShare(): void {
+    this.values[JOINS_NEAR_SHARE]!++
+  }
 }
 
 export type CountsByProtocol = Record<(typeof PROTOCOL_NAMES)[number], Record<OutcomeName, number>>
@@ -120,6 +126,7 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
     privateAnnounces: sumAt(all, PRIVATE_ANNOUNCES),
     droppedRefreshes: sumAt(all, DROPPED_REFRESHES),
     joinsOverShare: sumAt(all, JOINS_OVER_SHARE),
+    joinsNearShare: sumAt(all, JOINS_NEAR_SHARE),
   }
 }
 

@@ -10,7 +10,8 @@ import { TransferFeed } from '../../swarm/accounting/feed.ts'
 import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import * as change from '../../swarm/table/change.ts'
-import type { Store } from '../../swarm/table/store.ts'
+import { NEARLY_FULL_FRACTION, type Store } from '../../swarm/table/store.ts'
+import type { RequestCounts } from '../counts.ts'
 import { DecayingCounters } from './decaying-counters.ts'
 import { RateLimiter } from './rate-limiter.ts'
 
@@ -48,7 +49,7 @@ export type AdmissionOptions = {
   /** Capacity of the front end's queue of uncommitted changes. */
   readonly maxPendingChanges: number
   readonly seed: number
-  readonly requestCounts?: { addJoinOverShare(): void }
+  readonly requestCounts?: RequestCounts
 }
 
 export class ChangeAdmission {
@@ -61,6 +62,8 @@ export class ChangeAdmission {
   private readonly joinsBySender: DecayingCounters
   /** Maximum number of joins per sender within a peer lifetime. Infinity while the table has enough space. */
   maxJoinsPerSender = Number.POSITIVE_INFINITY
+  /** The number of such joins from which the health warns. */
+  private joinsPerSenderToWarn = Number.POSITIVE_INFINITY
 
   constructor({ store, floodThreshold, maxPendingChanges, seed, requestCounts }: AdmissionOptions) {
     this.store = store
@@ -73,7 +76,9 @@ export class ChangeAdmission {
 
   /** Updates the limit on peers per sender, which depends on how full the table is. Call periodically. */
   reloadPeerLimit(): void {
-    this.maxJoinsPerSender = maxPeersPerAddress(this.store)
+    const joinsToWarn = maxPeersPerAddress(this.store, NEARLY_FULL_FRACTION)
+    this.joinsPerSenderToWarn = joinsToWarn
+    this.maxJoinsPerSender = Number.isFinite(joinsToWarn) ? maxPeersPerAddress(this.store) : joinsToWarn
   }
 
   /** Sets the time and the number of uncommitted changes. Call before each batch of announces. */
@@ -122,7 +127,8 @@ export class ChangeAdmission {
     if (joinsBySender.countOf(senderKey) >= this.maxJoinsPerSender)
       return !announcer.buildResponse(words, at, 0, 0, NO_PEER_BUFFER, 0) || announcer.isClientInSwarm
     // Only admitted joins count. Other clients retry, so counting them would lock the sender out forever.
-    joinsBySender.addToCount(senderKey, 1)
+    if (joinsBySender.addToCount(senderKey, 1) >= this.joinsPerSenderToWarn)
+      this.requestCounts?.addJoinNearShare()
     return true
   }
 }

@@ -40,6 +40,10 @@ function meterOf({ store }: TestSite, webSocket = { refusedFull: 0 }, counts = n
   }
 }
 
+function admissionOf({ store }: TestSite, requestCounts: RequestCounts): ChangeAdmission {
+  return new ChangeAdmission({ store, seed: 1, requestCounts, floodThreshold: 1e6, maxPendingChanges: 1e6 })
+}
+
 test('reports browsers that a full replica refuses, for ten seconds', () => {
   const webSocket = { refusedFull: 0 }
   const faultAfter = meterOf(new TestSite(), webSocket)
@@ -115,8 +119,7 @@ test('reports a passkey whose joins are rejected because it has its share of the
   const site = new TestSite()
   const requestCounts = new RequestCounts()
   const faultAfter = meterOf(site, undefined, requestCounts)
-  const limits = { floodThreshold: 1e6, maxPendingChanges: 1e6 }
-  const admission = new ChangeAdmission({ store: site.store, seed: 1, requestCounts, ...limits })
+  const admission = admissionOf(site, requestCounts)
   admission.maxJoinsPerSender = 0
   assert.equal(faultAfter(), '')
   assert.equal(admission.decide(site.changeRecordOf({}), 0, 8, 0, false), 'reject')
@@ -141,4 +144,28 @@ test('a full WebSocket limit hides no other fault, and keeps no replica with a s
   assert.equal(faultWith(), 'accounting_full')
   faultWith({ diskWaitMs: 9000, members: [{ serving: true, fault: 'websockets_full' }] })
   assert.equal(meter.isStalled, true)
+})
+
+test('warns before a sender has its share of the swarm table, but not of that fill alone', () => {
+  const site = new TestSite()
+  const requestCounts = new RequestCounts()
+  const faultAfter = meterOf(site, undefined, requestCounts)
+  const admission = admissionOf(site, requestCounts)
+  const join = (count: number): void => {
+    admission.reloadPeerLimit()
+    for (let i = 0; i < count; i++)
+      assert.equal(admission.decide(site.changeRecordOf({}), 0, 8, 0, false), 'commit')
+  }
+  site.store.control.torrentCount = 0.7 * SMALL_LIMITS.torrents
+  join(850)
+  assert.equal(faultAfter(2), '')
+  join(100)
+  assert.deepEqual(
+    [faultAfter(), faultAfter(3000), faultAfter(600)],
+    ['table_nearly_full', 'table_nearly_full', ''],
+  )
+  join(1)
+  assert.equal(faultAfter(), 'table_nearly_full')
+  site.store.control.torrentCount = 0
+  assert.equal(faultAfter(), '')
 })

@@ -8,11 +8,14 @@ import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
+import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import { NEARLY_FULL_FRACTION, type Store } from '../../swarm/table/store.ts'
 import { AccountingRoom } from './accounting-room.ts'
 
 /** Number of updates, one per second, over which requests are counted. */
 const WINDOW_UPDATES = 10
+/** Number of updates for which a warning lasts. Its clients may not announce again for an hour. */
+const WARNING_UPDATES = 3600
 /** The share of failed requests above which a replica has a fault. */
 const MAX_FAILED_SHARE = 0.01
 /**
@@ -28,6 +31,7 @@ const UNSTORED_PARTS = ['peers', 'torrents', 'websocket_owners'] as const
 
 export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
   readonly joinsOverShare: number
+  readonly joinsNearShare: number
   readonly udp: Record<UdpCounter, number>
   readonly http: Record<string, number> | undefined
   readonly webSocket?: Record<string, number> | undefined
@@ -44,8 +48,24 @@ type Facts = {
   readonly accountingRoom: AccountingRoom
   readonly status: ReplicaStatus
   readonly failedShare: number
+  readonly hasSenderNearShare: boolean
   /** The value of `isStalled` after the previous update. */
   readonly wasStalled: boolean
+}
+
+/** Tells whether a total has risen within the last `WARNING_UPDATES` updates. */
+class RiseDetector {
+  private total = 0
+  private updatesLeft = 0
+
+  get hasRisen(): boolean {
+    return this.updatesLeft > 0
+  }
+
+  update(total: number): void {
+    this.updatesLeft = total > this.total ? WARNING_UPDATES : this.updatesLeft - 1
+    this.total = total
+  }
 }
 
 export class ResultMeter {
@@ -58,6 +78,7 @@ export class ResultMeter {
    */
   isStalled = false
   private readonly accountingRoom = new AccountingRoom()
+  private readonly joinsNearShare = new RiseDetector()
   private readonly samples: Sample[] = []
   private readonly failureCountsWhileStarting: number[] = []
 
@@ -92,6 +113,7 @@ export class ResultMeter {
     const failed = recent.overloaded + recent.unserved
     this.failedShare = Math.min(1, (failed + recent.unstored) / (failed + recent.served || 1))
     this.accountingRoom.update(store)
+    this.joinsNearShare.update(counters.joinsNearShare)
     this.fault = faultOf({
       recent,
       counters,
@@ -99,6 +121,7 @@ export class ResultMeter {
       accountingRoom: this.accountingRoom,
       status,
       failedShare: this.failedShare,
+      hasSenderNearShare: this.joinsNearShare.hasRisen,
       wasStalled: this.isStalled,
     })
     const hasHealthyMember = status.members.some(
@@ -181,9 +204,11 @@ function userWithoutRoom({ store, accountingRoom }: Facts): ReplicaFault | null 
   return accountingRoom.isAbove(store, 1) ? 'accounting_full' : null
 }
 
-function nearlyFullTables({ store, accountingRoom }: Facts): ReplicaFault | null {
+function nearlyFullTables({ store, accountingRoom, hasSenderNearShare }: Facts): ReplicaFault | null {
   if (accountingRoom.isAbove(store, NEARLY_FULL_FRACTION)) return 'accounting_nearly_full'
-  return store.isNearlyFull ? 'table_nearly_full' : null
+  const mayLimitSender =
+    hasSenderNearShare && Number.isFinite(maxPeersPerAddress(store, NEARLY_FULL_FRACTION))
+  return store.isNearlyFull || mayLimitSender ? 'table_nearly_full' : null
 }
 
 function isCommitOverdue({ changeWaitMs, requestTimeoutMs }: ReplicaStatus): boolean {

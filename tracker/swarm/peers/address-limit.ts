@@ -12,15 +12,19 @@ const MAX_SHARE_PER_ADDRESS = 1 / 64
 /** Lower bound on the per-address peer limit, because many users may share one address. */
 const MIN_PEERS_PER_ADDRESS = 1000
 
-/** Returns the maximum number of peers per address, or Infinity while the table has enough space. */
-export function maxPeersPerAddress(store: Store): number {
+/**
+ * Returns the maximum number of peers per address, or Infinity while the table has enough space. `fraction`
+ * lowers both that number and the fill from which it applies, for a warning.
+ */
+export function maxPeersPerAddress(store: Store, fraction = 1): number {
   const { limits, control } = store
+  const maxFill = NEARLY_FULL_FRACTION * fraction
   const peers = (limits.pages4 + limits.pages6) * UNITS_PER_PAGE
   const full =
-    store.peers4.storedPeerOrTagCount - control.hiddenIpv4Peers >
-      limits.pages4 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
-    store.peers6.storedPeerOrTagCount - control.hiddenIpv6Peers >
-      limits.pages6 * UNITS_PER_PAGE * NEARLY_FULL_FRACTION ||
-    store.torrentCount - control.hiddenTorrents > limits.torrents * NEARLY_FULL_FRACTION
-  return full ? Math.max(MIN_PEERS_PER_ADDRESS, peers * MAX_SHARE_PER_ADDRESS) : Number.POSITIVE_INFINITY
+    store.peers4.storedPeerOrTagCount - control.hiddenIpv4Peers > limits.pages4 * UNITS_PER_PAGE * maxFill ||
+    store.peers6.storedPeerOrTagCount - control.hiddenIpv6Peers > limits.pages6 * UNITS_PER_PAGE * maxFill ||
+    store.torrentCount - control.hiddenTorrents > limits.torrents * maxFill
+  return full
+    ? fraction * Math.max(MIN_PEERS_PER_ADDRESS, peers * MAX_SHARE_PER_ADDRESS)
+    : Number.POSITIVE_INFINITY
 }
