@@ -35,7 +35,8 @@ const LAST_SHARED_ANNOUNCE_MS = SHARED_ADDRESS + 5
 const DROPPED_REFRESHES = LAST_SHARED_ANNOUNCE_MS + 1
 const JOINS_OVER_SHARE = DROPPED_REFRESHES + 1
 const JOINS_NEAR_SHARE = JOINS_OVER_SHARE + 1
-const FIRST_CLIENT = JOINS_NEAR_SHARE + 1
+const CHANGES_OVER_FEED_SHARE = JOINS_NEAR_SHARE + 1
+const FIRST_CLIENT = CHANGES_OVER_FEED_SHARE + 1
 
 /** The first two words of the peer IDs of `skep bench` and of the k6 scripts. */
 const [LOAD_TEST_ID0, LOAD_TEST_ID1] = new Int32Array(
@@ -108,6 +109,11 @@ export class RequestCounts {
   addJoinNearShare(): void {
     this.values[JOINS_NEAR_SHARE]!++
   }
+
+  /** Counts an announce that was rejected because its passkey has used its share of the transfer feed. */
+  addChangeOverFeedShare(): void {
+    this.values[CHANGES_OVER_FEED_SHARE]!++
+  }
 }
 
 export type CountsByProtocol = Record<(typeof PROTOCOL_NAMES)[number], Record<OutcomeName, number>>
@@ -127,6 +133,7 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
     droppedRefreshes: sumAt(all, DROPPED_REFRESHES),
     joinsOverShare: sumAt(all, JOINS_OVER_SHARE),
     joinsNearShare: sumAt(all, JOINS_NEAR_SHARE),
+    changesOverFeedShare: sumAt(all, CHANGES_OVER_FEED_SHARE),
   }
 }
 

@@ -101,7 +101,10 @@ export class ChangeAdmission {
     const { rateLimiter } = this
     const word0 = words[at]!
     const hasPasskey = (word0 & HAS_PASSKEY_FLAG) !== 0
-    if (hasPasskey && this.feed.hasUsedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) return 'reject'
+    if (hasPasskey && this.feed.hasUsedShare(words[at + CHANGE_PASSKEY_OFFSET]!)) {
+      this.requestCounts?.addChangeOverFeedShare()
+      return 'reject'
+    }
     const isLeave = (word0 & CHANGE_KIND_MASK) === KIND_REMOVE_PEER
     // A leave or completion is not looked up in the table: the peer's join may not have been applied here.
     const mustCommit = hasPasskey || isLeave || (word0 & COMPLETED_EVENT_FLAG) !== 0

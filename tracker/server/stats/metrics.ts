@@ -139,6 +139,11 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     (f) => f.requestCounts.droppedRefreshes,
   ),
   defineCounter(
+    'skep_feed_share_rejections_total',
+    'Announces rejected because their passkey has used its hourly share of the transfer feed',
+    (f) => f.requestCounts.changesOverFeedShare,
+  ),
+  defineCounter(
     'skep_udp_events_total',
     'UDP front end events',
     (f) => eventCounters(f.udpCounters),

@@ -169,3 +169,19 @@ test('warns before a sender has its share of the swarm table, but not of that fi
   site.store.control.torrentCount = 0
   assert.equal(faultAfter(), '')
 })
+
+test('a passkey that has used its share of the feed causes a warning, but no fault', () => {
+  const site = new TestSite()
+  const counts = new RequestCounts()
+  const meter = new ResultMeter()
+  const stateAfter = (seconds: number) => {
+    const counters = { ...sumRequestCounts([counts]), udp: sumCounters([]), http: undefined }
+    for (let i = 0; i < seconds; i++) meter.measure(counters, site.store, IDLE_STATUS, true)
+    return [counters.changesOverFeedShare, meter.warnings().length, meter.fault, meter.isStalled]
+  }
+  for (let up = 0; up <= SMALL_LIMITS.feedLines / 4; up++) site.announce({ up })
+  assert.deepEqual(stateAfter(1), [0, 0, '', false])
+  assert.equal(admissionOf(site, counts).decide(site.changeRecordOf({}), 0, 8, 0, false), 'reject')
+  assert.deepEqual(stateAfter(60), [1, 1, '', false])
+  assert.deepEqual(stateAfter(3600), [1, 0, '', false])
+})

@@ -32,6 +32,7 @@ const UNSTORED_PARTS = ['peers', 'torrents', 'websocket_owners'] as const
 export type ResultCounters = Record<'announces' | 'scrapes', CountsByProtocol> & {
   readonly joinsOverShare: number
   readonly joinsNearShare: number
+  readonly changesOverFeedShare: number
   readonly udp: Record<UdpCounter, number>
   readonly http: Record<string, number> | undefined
   readonly webSocket?: Record<string, number> | undefined
@@ -79,11 +80,20 @@ export class ResultMeter {
   isStalled = false
   private readonly accountingRoom = new AccountingRoom()
   private readonly joinsNearShare = new RiseDetector()
+  private readonly changesOverFeedShare = new RiseDetector()
   private readonly samples: Sample[] = []
   private readonly failureCountsWhileStarting: number[] = []
 
   get hasDiskFault(): boolean {
     return this.fault === 'disk_stalled' || this.fault === 'disk_slow'
+  }
+
+  /** Returns the problems that are not faults, because one user can cause them and only that user suffers. */
+  warnings(): string[] {
+    if (!this.changesOverFeedShare.hasRisen) return []
+    return [
+      'announces were rejected in the last hour, because a passkey has used its hourly share of the transfer feed; find the user with skep ctl passkeys feed, and revoke the passkey or raise --memory',
+    ]
   }
 
   /**
@@ -114,6 +124,7 @@ export class ResultMeter {
     this.failedShare = Math.min(1, (failed + recent.unstored) / (failed + recent.served || 1))
     this.accountingRoom.update(store)
     this.joinsNearShare.update(counters.joinsNearShare)
+    this.changesOverFeedShare.update(counters.changesOverFeedShare)
     this.fault = faultOf({
       recent,
       counters,

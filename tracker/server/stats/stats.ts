@@ -78,7 +78,7 @@ export async function statsJsonOf(
       snapshot: status.snapshotIndex,
     },
     diskFull: status.diskFull,
-    warnings: warningsOf(sources, status),
+    warnings: [...warningsOf(sources, status), ...ticker.results.warnings()],
     events: store.readAllCounters(),
     ...countersOf(sources),
   }
@@ -183,6 +183,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
     notReady: ready.ok ? '' : ready.reason,
     warnings: [
       ...warningsOf(sources, status),
+      ...ticker.results.warnings(),
       ...sources.udp.floodWarnings(),
       ...sources.proxies.warnings(),
       ...ticker.hiddenAddresses.warnings(),
