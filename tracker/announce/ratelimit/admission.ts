@@ -11,7 +11,6 @@ import { maxPeersPerAddress } from '../../swarm/peers/address-limit.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import * as change from '../../swarm/table/change.ts'
 import { NEARLY_FULL_FRACTION, type Store } from '../../swarm/table/store.ts'
-import type { RequestCounts } from '../counts.ts'
 import { DecayingCounters } from './decaying-counters.ts'
 import { RateLimiter } from './rate-limiter.ts'
 
@@ -49,7 +48,11 @@ export type AdmissionOptions = {
   /** Capacity of the front end's queue of uncommitted changes. */
   readonly maxPendingChanges: number
   readonly seed: number
-  readonly requestCounts?: RequestCounts
+  readonly requestCounts?: {
+    addJoinOverShare(): void
+    addJoinNearShare(): void
+    addChangeOverFeedShare(): void
+  }
 }
 
 export class ChangeAdmission {
