@@ -283,9 +283,9 @@ test('a completion counts once in the scrape, although its session makes room fo
 
 test('a forgotten client is not credited again in a new cluster with another capacity', async () => {
   const site = new TestSite()
+  site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
   site.announce({}, START, { down: 4 })
   site.advanceSeconds(130)
-  site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
   for (let peerId = 2; peerId < 400; peerId++) site.announce({ peerId }, START)
   site.advanceSeconds(300)
   const restored = new TestSite(await restoredTable(backupOf(site.store), { memoryBytes: 16 << 20 }))
