@@ -215,14 +215,24 @@ export class ShardProxy {
   }
 
   /** Has each connection of a local peer announce it again, because its torrent has left this shard. */
-  handOverPeer({ infoHashAndPeerId: key, connections, announcedState }: WebPeer): void {
+  handOverPeer(peer: WebPeer): void {
+    const { infoHashAndPeerId: key, connections } = peer
     const ids = { infoHash: key.slice(0, 20), peerId: key.slice(20) }
     for (const client of connections)
       if (client instanceof RemoteClient) client.respond({ movedPeer: key })
       else {
+        const {
+          seeder,
+          reportsSeeding = seeder,
+          downloadedBytes,
+          uploadedBytes,
+        } = client.announcedPeers.get(peer)!
+        const state = { seeder: reportsSeeding, downloadedBytes, uploadedBytes }
+        // The peer must not count twice against the connection's limit.
+        client.announcedPeers.delete(peer)
         this.rememberPeer(
           client,
-          { kind: 'announce', ...ids, ...announcedState, event: 'none', offers: NO_OFFERS },
+          { kind: 'announce', ...ids, ...state, event: 'none', offers: NO_OFFERS },
           null,
           null,
         )

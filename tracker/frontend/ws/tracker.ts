@@ -412,8 +412,8 @@ export class WebTracker {
     this.checkedRoutesVersion = shardProxy.routesVersion
     for (const peer of registry.peers()) {
       if (shardProxy.serves(peer.infoHashAndPeerId)) continue
-      registry.removePeer(peer)
       shardProxy.handOverPeer(peer)
+      registry.removePeer(peer)
     }
   }
 

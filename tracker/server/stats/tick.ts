@@ -206,7 +206,7 @@ export function startTicker(sources: StatsSources) {
     if (silentMs === 0) statusReadAtMs = monotonicMs()
     // After a freeze of the whole process, the last status is much older than the overdue read.
     const isOutdated = monotonicMs() - statusReadAtMs > status.requestTimeoutMs
-    const mayHideStall = results.fault === '' || isTableFault(results.fault)
+    const mayHideStall = ['', 'websockets_full'].includes(results.fault) || isTableFault(results.fault)
     const fault = isOutdated && mayHideStall ? 'commits_stalled' : reportedFault()
     return {
       ...status,
