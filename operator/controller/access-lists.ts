@@ -8,7 +8,7 @@ import {
   AllowPrivateIps,
   PasskeyMode,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
+import { describeConsequences, supportsPreviews } from '@skep/wire/tracker/consequences.ts'
 import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
 import type { TorrentPolicy, TrackerClusterSpec } from '../api/types.ts'
 import type { ControlClientFactory } from './members.ts'
@@ -66,6 +66,9 @@ export function consequenceRecorder(api: KubernetesApi, regarding: KubeObject): 
 }
 
 export function createAccessListClient(clients: ControlClientFactory) {
+  /** A cluster of 0.8.0 still follows its resources, with the requests that its own operator would send. */
+  const canPreview = async (at: ControlApiAddress) =>
+    supportsPreviews(await clients(at).status({}, CALL_OPTIONS))
   return {
     async readList(at: ControlApiAddress, list: AccessListName): Promise<ObservedAccessList> {
       const {
@@ -89,22 +92,26 @@ export function createAccessListClient(clients: ControlClientFactory) {
         entries: hashes.map((h) => Uint8Array.fromHex(h)),
         expectedRevision,
       }
-      const { preview } = await clients(at).changeAccess({ ...request, dryRun: true }, CALL_OPTIONS)
-      const text = describeConsequences(
-        'ChangeAccess',
-        { list: `ACCESS_LIST_${list.toUpperCase()}` },
-        preview,
-      )
-      if (text.length > 0)
-        await report?.(`replacing the ${list} list. ${text.join(' ')}`, preview!.swarms > 0)
+      if (await canPreview(at)) {
+        const { preview } = await clients(at).changeAccess({ ...request, dryRun: true }, CALL_OPTIONS)
+        const text = describeConsequences(
+          'ChangeAccess',
+          { list: `ACCESS_LIST_${list.toUpperCase()}` },
+          preview,
+        )
+        if (text.length > 0)
+          await report?.(`replacing the ${list} list. ${text.join(' ')}`, preview!.swarms > 0)
+      } else if (list !== 'Networks')
+        await report?.(
+          `replacing the ${list} list. A cluster of 0.8.0 deletes the swarms that it rejects.`,
+          true,
+        )
       return (await clients(at).changeAccess(request, CALL_OPTIONS)).revision
     },
     /** Deletes the entries of a list and turns it off. */
     async disableList(at: ControlApiAddress, list: AccessListName) {
-      await clients(at).changeAccess(
-        { list: ACCESS_LIST_ENUM_BY_NAME[list], operation: AccessOperation.CLEAR },
-        CALL_OPTIONS,
-      )
+      const operation = (await canPreview(at)) ? AccessOperation.CLEAR : AccessOperation.OFF
+      await clients(at).changeAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list], operation }, CALL_OPTIONS)
     },
     async getSettings(at: ControlApiAddress): Promise<ManagedSettings> {
       const { settings } = await clients(at).getSettings({}, CALL_OPTIONS)
@@ -121,9 +128,11 @@ export function createAccessListClient(clients: ControlClientFactory) {
         allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],
         passkeys: passkeys && PASSKEY_MODE_ENUM_BY_NAME[passkeys],
       }
-      const { preview } = await clients(at).changeSettings({ ...request, dryRun: true }, CALL_OPTIONS)
-      const text = describeConsequences('ChangeSettings', {}, preview)
-      if (text.length > 0) await report?.(`changing ${keysOf(settings).join()}. ${text.join(' ')}`, true)
+      if (await canPreview(at)) {
+        const { preview } = await clients(at).changeSettings({ ...request, dryRun: true }, CALL_OPTIONS)
+        const text = describeConsequences('ChangeSettings', {}, preview)
+        if (text.length > 0) await report?.(`changing ${keysOf(settings).join()}. ${text.join(' ')}`, true)
+      }
       await clients(at).changeSettings(request, CALL_OPTIONS)
     },
   }

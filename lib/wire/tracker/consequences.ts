@@ -47,6 +47,8 @@ export const CONSEQUENCE_MESSAGES = {
   incomplete: 'Not all shards were counted, so more swarms may be affected.',
 }
 
+const FIRST_CLUSTER_VERSION_WITH_PREVIEWS = 10
+
 const NOTHING = {}
 type ImportRequest = { readonly rows?: readonly PasskeyRowJson[] }
 const IMPORT_LOSSES = {
@@ -113,6 +115,19 @@ export function hasPreview(
   method: ControlMethod,
 ): method is 'ChangeSettings' | 'ChangeAccess' | 'DeleteSwarm' {
   return method === 'ChangeSettings' || method === 'ChangeAccess' || method === 'DeleteSwarm'
+}
+
+/**
+ * True if the replica that sent `status` is known to honor `dryRun` and `keepOff` in those calls. 0.8.0 ignores
+ * both and makes the change. It also deletes rejected swarms, and its operation OFF does what CLEAR does now.
+ * A replica without `raft` is not a member, and refuses every change.
+ */
+export function supportsPreviews({
+  raft,
+}: {
+  readonly raft?: { clusterVersion: number } | undefined
+}): boolean {
+  return raft === undefined || raft.clusterVersion >= FIRST_CLUSTER_VERSION_WITH_PREVIEWS
 }
 
 /** Returns what a call deletes. `request` is in its JSON form, and `preview` is from its dry run. */

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { ROOT_TOKEN } from '../../admin/control/fixtures/fixture.ts'
+import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
 import { SwarmChangeScanner } from '../../admin/listing/changes.ts'
 import { SwarmFilter } from '../../admin/listing/filter.ts'
 import { sortSwarms } from '../../admin/listing/order.ts'
@@ -19,14 +19,17 @@ const FIRST = infoHashOf(1).toHex()
 
 async function startCtl(t: TestContext) {
   const { port, site } = await startFilledCluster(t)
-  /** Returns the exit code and the output. */
-  const run = async (line: string): Promise<string> => {
+  return { run: ctlAt(port), store: site.store }
+}
+
+/** Returns a function that runs a command, and resolves with its exit code and its output. */
+function ctlAt(port: number) {
+  return async (line: string): Promise<string> => {
     let text = ''
     const write = (part: string): void => void (text += part)
     const io = { environment: { SKEP_TOKEN: ROOT_TOKEN }, writeStdout: write, writeStderr: write }
     return `${await ctlCommand([...line.split(' '), `--control-port=${port}`], io)} ${text}`
   }
-  return { run, store: site.store }
 }
 
 test('a script cannot reject or delete live swarms without --yes, and is told how many', async (t) => {
@@ -46,6 +49,18 @@ test('a script cannot reject or delete live swarms without --yes, and is told ho
   assert.deepEqual([store.hasActiveAccessList, store.settings, store.peerCount], [false, settings, 48])
   assert.match(await run('settings set deny-clients=-XX'), /^0 (?!.*rejects)/s)
   assert.match(await run('passkeys revoke ada'), /^0 .*deletes the passkey.*revoked/s)
+})
+
+test('nothing is sent to a cluster that would apply a dry run', async (t) => {
+  for (const [clusterVersion, expected] of [
+    [9, /^1 .*cluster version is 9.*upgrades.md#from-080/],
+    [0, /^1 .*try again/],
+  ] as const) {
+    const { port, audits } = await startControlApiFixture(t, { status: { raft: { clusterVersion } } })
+    for (const line of [`access allow add ${FIRST} --keep-off`, 'settings set passkeys=required --yes'])
+      assert.match(await ctlAt(port)(line), expected)
+    assert.deepEqual(audits, [])
+  }
 })
 
 test('a long list is filled while it is off, and previewed in parts', async (t) => {
