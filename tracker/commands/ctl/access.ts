@@ -2,7 +2,7 @@
 // and denied networks. If any entry is invalid, nothing is changed.
 
 import { readFileSync } from 'node:fs'
-import { UsageError } from '@skep/runtime/command.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { describeFileError } from '@skep/runtime/errors.ts'
 import { parseArgument, parseChoice, WHOLE_NUMBER } from '@skep/runtime/options/arguments.ts'
 import { formatCount } from '@skep/wire/format.ts'
@@ -143,8 +143,13 @@ async function runAccessListCommand(
     protoJson(ChangeAccessResponseSchema, response),
     `${listName} list ${response.active ? 'active' : 'off'}: ${formatCount(response.entries, 'entry', 'entries')}, revision ${response.revision}`,
   )
-  if (isAddition && !response.active)
-    printToStderr(`the list is off, so it rejects nothing; turn it on with skep ctl access ${listName} on`)
+  if (isAddition && !response.active) {
+    const warning = `the list is off, so it rejects nothing; turn it on with skep ctl access ${listName} on`
+    // A script that blocks something must not succeed without that effect.
+    if (list !== AccessList.ALLOW && !keepOff)
+      throw new ExitError(`the entries were added, but ${warning}, or add --keep-off if you intend that`)
+    printToStderr(warning)
+  }
   if (list === AccessList.ALLOW && response.active && response.entries === 0)
     printToStderr(
       'the list is on and empty, so it rejects every torrent; turn it off with skep ctl access allow off',

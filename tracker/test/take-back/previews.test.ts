@@ -63,6 +63,19 @@ test('nothing is sent to a cluster that would apply a dry run', async (t) => {
   }
 })
 
+test('adding to a deny list that stays off fails without --keep-off', async (t) => {
+  const { run } = await startCtl(t)
+  for (const [list, first, second] of [
+    ['deny', 'a'.repeat(40), 'b'.repeat(40)],
+    ['networks', '192.0.2.1', '192.0.2.2'],
+  ]) {
+    assert.match(await run(`access ${list} add ${first}`), /^0 .*list active/)
+    await run(`access ${list} off`)
+    assert.match(await run(`access ${list} add ${second}`), /^1 .*2 entries.*rejects nothing.*--keep-off/s)
+    assert.match(await run(`access ${list} add ${second} --keep-off`), /^0 .*list off/)
+  }
+})
+
 test('a long list is filled while it is off, and previewed in parts', async (t) => {
   const { run } = await startCtl(t)
   const file = join(createTempDir(t), 'list')
