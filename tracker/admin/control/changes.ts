@@ -176,7 +176,7 @@ async function changeInfoHashList(
     if (operation === 'clear') steps.unshift(['deactivate', NO_HASHES])
   }
   for (const [i, [step, words]] of steps.entries()) {
-    const endsReplacement = operation === 'replace' && i === steps.length - 1
+    const endsReplacement = replaces && adds && i === steps.length - 1
     const result: AdminChangeResult =
       access.accessListStatus(store, list).revision === revision + i
         ? await commitEntry(

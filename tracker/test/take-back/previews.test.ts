@@ -12,6 +12,7 @@ import { AllSwarmsWatch } from '../../admin/listing/watch.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { scrapeAllTorrents } from '../../frontend/http/announce/scrape.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
+import { allowListGraceHoursOf, beginAllowListGrace } from '../../swarm/table/allow-list-grace.ts'
 import { createTempDir } from '../fixtures/process.ts'
 import { infoHashOf, startFilledCluster } from './filled-cluster.ts'
 
@@ -85,6 +86,18 @@ test('a long list is filled while it is off, and previewed in parts', async (t) 
   assert.match(await run(`access allow replace ${file} --keep-off`), /^0 allow list off: 33,001 entries/)
   assert.match(await run('access allow on --yes'), /^0 .*rejects 7 live swarms.*allow list active: 33,001/s)
   assert.match(await run('access allow clear'), /^0 .*deletes 33,001 entries.*allow list off: 0 entries/s)
+})
+
+test('replacing the allow list with --keep-off ends its grace period, and adding does not', async (t) => {
+  const { run, store } = await startCtl(t)
+  const file = join(createTempDir(t), 'list')
+  writeFileSync(file, FIRST)
+  await run(`access allow replace ${file} --yes`)
+  beginAllowListGrace(store)
+  await run(`access allow add ${FIRST} --keep-off`)
+  assert.equal(allowListGraceHoursOf(store), 24)
+  await run(`access allow replace ${file} --keep-off`)
+  assert.equal(allowListGraceHoursOf(store), 0)
 })
 
 test('a hidden swarm leaves the full scrape, the list and the watches, and returns', async (t) => {
