@@ -331,7 +331,8 @@ export const clusterEs: ClusterMessages = {
     },
     rejectsSwarms: ({ swarms, peers }) =>
       `Esto rechaza ${countOf(swarms, 'enjambre activo', 'enjambres activos')} con ${countOf(peers, 'par', 'pares')}. ` +
-      'Los enjambres rechazados se ocultan y sus pares caducan como siempre.',
+      'Los enjambres rechazados se ocultan y sus pares caducan como siempre. ' +
+      'Una tabla llena los expulsa antes.',
     rejectsPeers: ({ swarms, peers }) =>
       `Esto rechaza hasta ${countOf(peers, 'par', 'pares')} en ${countOf(swarms, 'enjambre activo', 'enjambres activos')}.`,
     incomplete: 'No se contaron todos los shards, así que puede afectar a más enjambres.',

@@ -41,7 +41,7 @@ export const CONSEQUENCE_MESSAGES = {
   losses: LOSS_MESSAGES as Readonly<Record<Loss, (counts: Counts) => string>>,
   rejectsSwarms: ({ swarms, peers }: Counts) =>
     `This rejects ${formatCount(swarms, 'live swarm')} with ${formatCount(peers, 'peer')}. ` +
-    'Rejected swarms are hidden, and their peers expire as usual.',
+    'Rejected swarms are hidden, and their peers expire as usual. A full table evicts them earlier.',
   rejectsPeers: ({ swarms, peers }: Counts) =>
     `This rejects up to ${formatCount(peers, 'peer')} in ${formatCount(swarms, 'live swarm')}.`,
   incomplete: 'Not all shards were counted, so more swarms may be affected.',
@@ -118,9 +118,9 @@ export function hasPreview(
 }
 
 /**
- * True if the replica that sent `status` is known to honor `dryRun` and `keepOff` in those calls. 0.8.0 ignores
- * both and makes the change. It also deletes rejected swarms, and its operation OFF does what CLEAR does now.
- * A replica without `raft` is not a member, and refuses every change.
+ * True if the replica that sent `status` is known to honor `dryRun` and `keepOff` in those calls. 0.8.0
+ * ignores both and makes the change. It also deletes rejected swarms, and its operation OFF does what CLEAR
+ * does now. A replica without `raft` is not a member, and refuses every change.
  */
 export function supportsPreviews({
   raft,

@@ -90,6 +90,17 @@ for (const [part, limits, peers, address] of [
     if (peers > 1) assert.deepEqual(swarmOf(site, 2), { peers: 0, completed: 64, isNamed: true })
   })
 
+test('hidden swarms that share pages with allowed ones are evicted only as far as a peer needs', () => {
+  const site = siteWith({ pages4: 2, access: 128 })
+  const torrents = Array.from({ length: 128 }, (_, i) => i + 1)
+  for (const torrent of torrents) join(site, torrent, 1)
+  allowOnly(site, ...torrents.filter((torrent) => torrent % 2 === 1), ALLOWED)
+  site.announce({ user: null, torrent: 1, address: '8.0.0.1', port: 1, peerId: 1, event: 'started', left: 0 })
+  assert.equal(site.store.readCounter('hidden_swarm_evictions'), 0, 'a known peer needs no room')
+  join(site, ALLOWED, 1)
+  assert.deepEqual([swarmOf(site, ALLOWED)?.peers, site.store.readCounter('hidden_swarm_evictions')], [1, 1])
+})
+
 test('a swarm that is hidden after a search for room is evicted too', () => {
   const site = siteWith({ torrents: 2 })
   allowOnly(site, 1, 2, ALLOWED)

@@ -11,8 +11,6 @@ import type { Store } from '../table/store.ts'
 
 /** Maximum number of torrents that one change checks. That takes a few milliseconds. */
 const MAX_TORRENTS_CHECKED_PER_CHANGE = 32_768
-/** A join may turn a block of peers into a hash table, and split its page. */
-const MAX_PAGES_PER_JOIN = 2
 
 type SwarmRemover = Record<'dropTorrent' | 'dropPeers', (k: number) => void>
 
@@ -20,6 +18,7 @@ type SwarmRemover = Record<'dropTorrent' | 'dropPeers', (k: number) => void>
 type TablePart = {
   /** Its position in `evictionCursors`. */
   readonly cursor: number
+  /** True if an insert may fail. A peer or a publication may still fit. */
   readonly isFull: (store: Store) => boolean
   readonly isHeldBy: (store: Store, k: number) => boolean
   readonly freedBy: keyof SwarmRemover
@@ -64,11 +63,18 @@ export function isSwarmHidden(store: Store, k: number): boolean {
 }
 
 /**
- * Evicts hidden swarms while a part of the table is full. The search continues where the last one ended, so a
- * table that is full of allowed swarms is searched only once.
+ * Evicts hidden swarms from a full part of the table, one at a time, until `retry` succeeds. Returns whether
+ * it did. `retry` repeats the insert that has failed, and by default succeeds once the part has a free
+ * record. The search continues where the last one ended, so a table that is full of allowed swarms is
+ * searched only once.
  */
-export function makeRoom(store: Store, remover: SwarmRemover, part: TablePart): void {
-  if (!part.isFull(store)) return
+export function makeRoom(
+  store: Store,
+  remover: SwarmRemover,
+  part: TablePart,
+  retry?: () => boolean,
+): boolean {
+  if (!store.hasActiveAccessList || !part.isFull(store)) return false
   const { evictionCursors, torrentHighWater } = store.control
   const end = Math.min(torrentHighWater, evictionCursors[part.cursor]! + MAX_TORRENTS_CHECKED_PER_CHANGE)
   while (evictionCursors[part.cursor]! < end) {
@@ -76,8 +82,10 @@ export function makeRoom(store: Store, remover: SwarmRemover, part: TablePart): 
     if (!store.torrentAt(k).isInUse || !part.isHeldBy(store, k) || !isSwarmHidden(store, k)) continue
     remover[part.freedBy](k)
     store.incrementCounter('hidden_swarm_evictions')
-    if (!part.isFull(store)) return
+    if (retry?.() ?? !part.isFull(store)) return true
+    if (!part.isFull(store)) break
   }
+  return false
 }
 
 /** Starts the searches of `makeRoom` again. Call it when more swarms may have become hidden. */
@@ -104,7 +112,7 @@ export function finishCountingHidden({ control }: Store): void {
 }
 
 function lacksPages({ pageAllocator: { pages } }: PeerSetPool): boolean {
-  return pages.state.count + MAX_PAGES_PER_JOIN > pages.capacity
+  return pages.state.count >= pages.capacity
 }
 
 function ipv6AndWebPeerCountOf(store: Store, k: number): number {

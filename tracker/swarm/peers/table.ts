@@ -94,27 +94,44 @@ export class TableWriter {
   /** Stores the peer of a change record, unless the table is full. */
   private storePeer(words: Int32Array, at: number, body: number, guess: number): void {
     let k = this.store.findTorrentOffset(words, body, guess)
-    if (this.store.hasActiveAccessList) this.makeRoomForPeer(k, hasIpv6(words[at]!))
+    if (this.store.hasActiveAccessList) this.makeRoomForSwarm(k, hasIpv6(words[at]!))
     if (k < 0) k = this.createTorrent(words, body)
     if (k < 0) {
       this.store.incrementCounter('torrents_refused_full')
       return
     }
-    this.beginSwarmWrite(k)
-    if (!this.putPeer(k, words, at, body)) {
+    if (!this.tryPutPeer(k, words, at, body) && !this.putPeerAfterEvictions(k, words, at, body))
       this.store.incrementCounter('peers_refused_full')
-      this.noteIfEmpty(k)
-    }
-    this.endSwarmWrite(k)
     this.dropTorrentIfUnused(k)
   }
 
-  /** Evicts hidden swarms if they fill what a peer of the torrent `k` needs. `k` is -1 for a new torrent. */
-  private makeRoomForPeer(k: number, v6: boolean): void {
+  /**
+   * Evicts hidden swarms if they hold the records that the torrent `k` lacks. `k` is -1 for a new torrent.
+   */
+  private makeRoomForSwarm(k: number, v6: boolean): void {
     const s = this.store
     if (k < 0) makeRoom(s, this, TABLE_PARTS.torrents)
     if (v6 && (k < 0 || s.extensionOffsetOf(k) < 0)) makeRoom(s, this, TABLE_PARTS.extensions)
-    makeRoom(s, this, v6 ? TABLE_PARTS.ipv6Peers : TABLE_PARTS.ipv4Peers)
+  }
+
+  private tryPutPeer(k: number, words: Int32Array, at: number, body: number): boolean {
+    this.beginSwarmWrite(k)
+    const isStored = this.putPeer(k, words, at, body)
+    if (!isStored) this.noteIfEmpty(k)
+    this.endSwarmWrite(k)
+    return isStored
+  }
+
+  /** Evicts hidden swarms until a peer that did not fit is stored. Returns false if it is not. */
+  private putPeerAfterEvictions(k: number, words: Int32Array, at: number, body: number): boolean {
+    const s = this.store
+    const v6 = hasIpv6(words[at]!)
+    // Free pages do not help a peer that lacks an extension record or an owner.
+    if (v6 && s.extensionOffsetOf(k) < 0) return false
+    if (isWebPeer(words[at]!) && ownerBitOf(s, this.batchMemberId, this.batchMemberIncarnation) === 0)
+      return false
+    const part = v6 ? TABLE_PARTS.ipv6Peers : TABLE_PARTS.ipv4Peers
+    return makeRoom(s, this, part, () => this.tryPutPeer(k, words, at, body))
   }
 
   /** Stores a publication. An existing one is replaced only by a token holder. */
@@ -130,19 +147,21 @@ export class TableWriter {
       s.incrementCounter('duplicate_publications')
       return
     }
-    if (s.hasActiveAccessList) {
-      if (k < 0) makeRoom(s, this, TABLE_PARTS.torrents)
-      makeRoom(s, this, TABLE_PARTS.publications)
-    }
+    this.makeRoomForSwarm(k, false)
     if (k < 0) k = this.createTorrent(infoHash, 0)
     if (k < 0) {
       s.incrementCounter('torrents_refused_full')
       return
     }
-    this.beginSwarmWrite(k)
-    s.incrementCounter(writePublication(s, k, record) ? 'publications' : 'publications_refused_full')
-    this.noteIfEmpty(k)
-    this.endSwarmWrite(k)
+    const tryWrite = (): boolean => {
+      this.beginSwarmWrite(k)
+      const isWritten = writePublication(s, k, record)
+      this.noteIfEmpty(k)
+      this.endSwarmWrite(k)
+      return isWritten
+    }
+    const isStored = tryWrite() || makeRoom(s, this, TABLE_PARTS.publications, tryWrite)
+    s.incrementCounter(isStored ? 'publications' : 'publications_refused_full')
     this.dropTorrentIfUnused(k)
   }
 
