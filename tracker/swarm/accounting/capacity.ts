@@ -16,7 +16,7 @@ export function usableCapacityOf(store: Store): number {
   const { capacity } = store.sessions
   const memoryBytes = approximateMemoryBytes(store.limits)
   const fixedBytes = 4 * (capacity * FIXED_WORDS_PER_SESSION + store.transfers.capacity * TRANSFER.wordCount)
-  const freeBytes = Math.max(memoryBytes / 8, memoryBytes - store.swarmBytesInUse - fixedBytes)
+  const freeBytes = Math.max(memoryBytes / 8, memoryBytes - store.allowedSwarmBytes - fixedBytes)
   return Math.min(capacity, Math.floor(freeBytes / (4 * (ACCOUNT.wordCount + SESSION.wordCount))))
 }
 

@@ -17,13 +17,13 @@ const MIN_PEERS_PER_ADDRESS = 1000
  * lowers both that number and the fill from which it applies, for a warning.
  */
 export function maxPeersPerAddress(store: Store, fraction = 1): number {
-  const { limits, control } = store
+  const { limits, allowedUsage } = store
   const maxFill = NEARLY_FULL_FRACTION * fraction
   const peers = (limits.pages4 + limits.pages6) * UNITS_PER_PAGE
   const full =
-    store.peers4.storedPeerOrTagCount - control.hiddenIpv4Peers > limits.pages4 * UNITS_PER_PAGE * maxFill ||
-    store.peers6.storedPeerOrTagCount - control.hiddenIpv6Peers > limits.pages6 * UNITS_PER_PAGE * maxFill ||
-    store.torrentCount - control.hiddenTorrents > limits.torrents * maxFill
+    allowedUsage.ipv4Peers > limits.pages4 * UNITS_PER_PAGE * maxFill ||
+    allowedUsage.ipv6Peers > limits.pages6 * UNITS_PER_PAGE * maxFill ||
+    allowedUsage.torrents > limits.torrents * maxFill
   return full
     ? fraction * Math.max(MIN_PEERS_PER_ADDRESS, peers * MAX_SHARE_PER_ADDRESS)
     : Number.POSITIVE_INFINITY

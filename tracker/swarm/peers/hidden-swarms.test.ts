@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { usableCapacityOf } from '../accounting/capacity.ts'
 import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../accounting/fixtures/site.ts'
 import { accessListChangeEntry, settingsEntry } from '../entries/entry.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
@@ -85,6 +86,7 @@ for (const [part, limits, peers, address] of [
     allowOnly(site, 1, ALLOWED)
     site.advanceSeconds(120)
     assert.equal(site.store.readCounter('hidden_swarm_evictions'), 0, 'nothing has needed room yet')
+    assert.equal(site.store.isNearlyFull, false)
     fill()
     assert.deepEqual([swarmOf(site, ALLOWED), swarmOf(site, 1), swarmOf(site, 20)], [whole, first, later])
     if (peers > 1) assert.deepEqual(swarmOf(site, 2), { peers: 0, completed: 64, isNamed: true })
@@ -121,6 +123,18 @@ test('hidden swarms do not cause the limit on peers per address', () => {
   allowOnly(site, 1)
   site.advanceSeconds(1)
   assert.equal(maxPeersPerAddress(site.store), Number.POSITIVE_INFINITY)
+})
+
+test('hidden swarms leave their memory to accounting, until the list is turned off', () => {
+  const site = siteWith({ torrents: 32_768, pages4: 8192, details: true })
+  const empty = usableCapacityOf(site.store)
+  for (let torrent = 1; torrent <= 100; torrent++) join(site, torrent, 64)
+  const [filled, fill] = [usableCapacityOf(site.store), site.store.fill]
+  allowOnly(site, ALLOWED)
+  site.advanceSeconds(1)
+  assert.ok(usableCapacityOf(site.store) > (empty + filled) / 2)
+  site.applier.apply(accessListChangeEntry(ALLOW_LIST, 'deactivate', 0, new Uint8Array()))
+  assert.deepEqual([usableCapacityOf(site.store), site.store.fill], [filled, fill])
 })
 
 test('a restore leaves hidden swarms out only if they do not fit', () => {

@@ -98,6 +98,7 @@ export function countIfHidden(store: Store, k: number): void {
   if (!isSwarmHidden(store, k)) return
   const usage = store.control.hiddenInPass
   usage.torrents++
+  if (store.extensionOffsetOf(k) >= 0) usage.extensions++
   usage.ipv4Peers += store.storedPeerCountOf(k, false)
   usage.ipv6Peers += ipv6AndWebPeerCountOf(store, k)
 }
@@ -106,9 +107,10 @@ export function countIfHidden(store: Store, k: number): void {
 export function finishCountingHidden({ control }: Store): void {
   const { hiddenInPass } = control
   control.hiddenTorrents = hiddenInPass.torrents
+  control.hiddenExtensions = hiddenInPass.extensions
   control.hiddenIpv4Peers = hiddenInPass.ipv4Peers
   control.hiddenIpv6Peers = hiddenInPass.ipv6Peers
-  Object.assign(hiddenInPass, { torrents: 0, ipv4Peers: 0, ipv6Peers: 0 })
+  Object.assign(hiddenInPass, { torrents: 0, extensions: 0, ipv4Peers: 0, ipv6Peers: 0 })
 }
 
 function lacksPages({ pageAllocator: { pages } }: PeerSetPool): boolean {

@@ -137,9 +137,10 @@ export const CONTROL = defineRecord({
    * What the hidden swarms held in the sweep's last pass, and so far in this one (peers/hidden-swarms.ts).
    */
   hiddenTorrents: int32,
+  hiddenExtensions: int32,
   hiddenIpv4Peers: int32,
   hiddenIpv6Peers: int32,
-  hiddenInPass: defineRecord({ torrents: int32, ipv4Peers: int32, ipv6Peers: int32 }),
+  hiddenInPass: defineRecord({ torrents: int32, extensions: int32, ipv4Peers: int32, ipv6Peers: int32 }),
   /** For each part of the table, the index of the first torrent that may be hidden and hold some of it. */
   evictionCursors: words(5),
   /** The size of the torrent index, and during a resize that of the old one (peers/torrent-index.ts). */

@@ -490,18 +490,34 @@ export class Store {
   }
 
   /**
-   * The used fraction of each allocator that a join needs. A join is refused when one reaches 1. That happens
-   * before the peers reach their capacity, because their pages are partly empty.
+   * What the allowed swarms hold. Hidden swarms give up their room, so nothing that reacts to a full table
+   * counts them. Their counts are from the sweep's last pass (peers/hidden-swarms.ts).
+   */
+  get allowedUsage() {
+    const { control } = this
+    const without = (hidden: number, all: number) =>
+      this.hasActiveAccessList ? Math.max(0, all - hidden) : all
+    return {
+      torrents: without(control.hiddenTorrents, control.torrentCount),
+      extensions: without(control.hiddenExtensions, this.extensions.state.count),
+      ipv4Peers: without(control.hiddenIpv4Peers, this.peers4.storedPeerOrTagCount),
+      ipv6Peers: without(control.hiddenIpv6Peers, this.peers6.storedPeerOrTagCount),
+    }
+  }
+
+  /**
+   * The fraction of each allocator that the allowed swarms use. A join is refused when one reaches 1. That
+   * happens before the peers reach their capacity, because their pages are partly empty.
    */
   get fillByPart(): Record<string, number> {
-    const { control, limits } = this
-    const fillOf = ({ state, capacity }: { state: { count: number }; capacity: number }) =>
-      state.count / capacity
+    const { torrents, extensions, ipv4Peers, ipv6Peers } = this.allowedUsage
+    const fillOf = (pool: PeerSetPool, peers: number) =>
+      (shareOf(pool, peers) * pool.pageAllocator.pages.state.count) / pool.pageAllocator.maxPages
     return {
-      torrents: control.torrentCount / limits.torrents,
-      'IPv4 peers': fillOf(this.peers4.pageAllocator.pages),
-      'IPv6 and WebTorrent peers': fillOf(this.peers6.pageAllocator.pages),
-      'torrents with IPv6 or WebTorrent peers': fillOf(this.extensions),
+      torrents: torrents / this.limits.torrents,
+      'IPv4 peers': fillOf(this.peers4, ipv4Peers),
+      'IPv6 and WebTorrent peers': fillOf(this.peers6, ipv6Peers),
+      'torrents with IPv6 or WebTorrent peers': extensions / this.extensions.capacity,
     }
   }
 
@@ -532,6 +548,16 @@ export class Store {
     )
   }
 
+  /** `swarmBytesInUse` without the torrent records and peers of hidden swarms. */
+  get allowedSwarmBytes(): number {
+    const { torrents, ipv4Peers, ipv6Peers } = this.allowedUsage
+    const hiddenBytes =
+      4 * (this.torrentCount - torrents) * TORRENT_WORDS +
+      (1 - shareOf(this.peers4, ipv4Peers)) * this.peers4.bytesInUse +
+      (1 - shareOf(this.peers6, ipv6Peers)) * this.peers6.bytesInUse
+    return this.swarmBytesInUse - hiddenBytes
+  }
+
   /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
   get bytesInUse(): number {
     const { credentials, accounts, sessions, transfers, presenceLines, hybridPairs } = this
@@ -542,6 +568,11 @@ export class Store {
   get hasActiveAccessList(): boolean {
     return this.controlWords[ACTIVE_LISTS] !== 0
   }
+}
+
+/** Returns the fraction of a pool's peers that `peers` are, or 1 if the pool is empty. */
+function shareOf({ storedPeerOrTagCount }: PeerSetPool, peers: number): number {
+  return storedPeerOrTagCount === 0 ? 1 : peers / storedPeerOrTagCount
 }
 
 /**
