@@ -14,7 +14,7 @@ import { DataTable } from './data-table.tsx'
 import { HealthSummary } from './health.tsx'
 import { changeAccess, fetchAccessPage } from './state/access.ts'
 import { callClusterApi, changeCluster, reportOutcome, type SwarmPeer, watchSwarm } from './state/api.ts'
-import { clusterMessages } from './state/language.ts'
+import { clusterMessages, formatNumber } from './state/language.ts'
 import { pollWhileVisible, usePolled } from './state/poll.ts'
 import { clusterStatus, connection, updatedAtMs } from './state/watch.ts'
 import { SwarmFacts } from './swarms.tsx'
@@ -76,10 +76,14 @@ function Actions({ infoHash }: { infoHash: string }) {
     const { hybridInfoHashV1 } = await callClusterApi('LocateTorrent', { infoHash: hexToBase64(infoHash) })
     return hybridInfoHashV1 ? [infoHash, base64ToHex(hybridInfoHashV1)] : [infoHash]
   }
-  const toggle = async () =>
-    isBlocked
-      ? changeAccess('deny', 'REMOVE', await findHashes())
-      : changeAccess('deny', 'ON', await findHashes(), t.confirmations.block)
+  const block = async () => {
+    const { active, totalCount = 0 } = await fetchAccessPage('deny', infoHash)
+    const prompt = t.confirmations.block
+    const text =
+      active || totalCount === 0 ? prompt.text : t.blockTurnsListOn(t.entries(formatNumber(totalCount)))
+    await changeAccess('deny', 'ON', await findHashes(), { ...prompt, text })
+  }
+  const toggle = async () => (isBlocked ? changeAccess('deny', 'REMOVE', await findHashes()) : block())
   const deleteSwarm = () =>
     changeCluster('DeleteSwarm', { infoHash: hexToBase64(infoHash) }, undefined, t.confirmations.deleteSwarm)
   return (

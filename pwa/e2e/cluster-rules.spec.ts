@@ -164,7 +164,9 @@ test('blocks torrents, clients and networks, and shows the events and faults of 
   await checkCurrentScreen(page, 'the confirmation of a deletion')
   await confirm(page, 'Delete')
   await expect(page.getByText('127.0.0.1:7001')).toBeHidden()
+  await cluster.control('ChangeAccess', { list: 'ACCESS_LIST_DENY', operation: 'ACCESS_OPERATION_OFF' })
   await page.getByRole('button', { name: 'Block' }).click()
+  await expect(page.getByRole('dialog')).toContainText('has 20,000 entries. This turns the whole list on')
   await confirm(page, 'Block')
   await expect(page.getByText('This torrent is blocked.')).toBeVisible()
 

@@ -324,6 +324,9 @@ export const clusterEn = {
   turnOff: 'Turn off',
   swarmDeleted: 'Swarm deleted',
   unblock: 'Unblock',
+  blockTurnsListOn: (entries: string) =>
+    `The list of blocked torrents is off and has ${entries}. ` +
+    'This turns the whole list on, and Unblock does not turn it off. You can do that under Access.',
   isBlocked: 'This torrent is blocked. Its swarm is hidden.',
   events: 'Events',
   replica: 'Replica',

@@ -407,6 +407,9 @@ export const clusterEs: ClusterMessages = {
   turnOff: 'Desactivar',
   swarmDeleted: 'Enjambre eliminado',
   unblock: 'Desbloquear',
+  blockTurnsListOn: (entries) =>
+    `La lista de torrents bloqueados está desactivada y tiene ${entries}. ` +
+    'Esto activa toda la lista, y Desbloquear no la desactiva. Puedes hacerlo en Acceso.',
   isBlocked: 'Este torrent está bloqueado. Su enjambre está oculto.',
   events: 'Eventos',
   replica: 'Réplica',
