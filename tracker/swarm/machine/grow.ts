@@ -21,6 +21,8 @@ export function growTable(store: Store, memoryMiB: number): boolean {
   Atomics.add(controlWords, CONTROL.offsets.growthSeqlock, 1)
   hybridPairs.growTo(limits)
   Atomics.store(controlWords, CONTROL.offsets.grownMiB, memoryMiB)
+  // The next join computes it for the new size.
+  store.control.accountingCapacity = 0
   Atomics.add(controlWords, CONTROL.offsets.growthSeqlock, 1)
   return true
 }
