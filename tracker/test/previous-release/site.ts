@@ -254,7 +254,8 @@ async function continueSessions(d: Deployment, name: ReplicaName, secrets: SiteS
 
 async function peersOf(d: Deployment, name: ReplicaName, infoHash: string): Promise<Row[]> {
   const { peers } = await watchSwarms<{ peers?: Row[] }>(d, name, { infoHashes: [infoHash], peers: true })
-  return sorted(peers?.[0]?.peers)
+  // The client's name is derived from the peer ID, and 0.8.0 did not list it.
+  return sorted(peers?.[0]?.peers).map(({ client: _, ...stored }) => stored)
 }
 
 async function waitForNoPeers(d: Deployment, name: ReplicaName, infoHash: string): Promise<void> {
