@@ -161,7 +161,7 @@ describe('Helm chart', () => {
       multicast: { enabled: false },
       replicas: 3,
       services: {
-        http: { port: 8168, type: 'LoadBalancer' },
+        http: { announces: true, port: 8168, type: 'LoadBalancer' },
         perReplica: { enabled: false },
         udp: { port: 6969, type: 'LoadBalancer' },
       },
