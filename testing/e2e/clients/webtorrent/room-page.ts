@@ -45,7 +45,7 @@ const WEBRTC_HOOKS = `
   }
   window.hasLink = () => channels.some(({ readyState }) => readyState === 'open' || readyState === 'closing')`
 
-/** Makes the page announce at `url` before its other trackers. Otherwise its sockets race. */
+/** Makes this peer announce at `url` before its other trackers. Otherwise its sockets race. */
 function firstTrackerHook(url: string): string {
   return `
     const firstResponse = Promise.withResolvers()
@@ -119,7 +119,7 @@ export class RoomPage {
     return this.page.evaluate('window.hasData === true')
   }
 
-  /** Closes the page's links to other pages, but not its WebSockets, and resets `hasData`. */
+  /** Closes this peer's links to other peers, but not its WebSockets, and resets `hasData`. */
   async loseLinks(): Promise<void> {
     await this.page.evaluate('closeLinks()')
     await this.page.waitForFunction('!hasLink()')
