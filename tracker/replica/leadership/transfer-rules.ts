@@ -9,7 +9,7 @@ import { type Connectivity, priorityOf, reachesMajority } from './connectivity.t
 
 /** A link with heavy packet loss is sometimes good, but hardly ever for this long. */
 const CONFIRMATION_MS = 4000
-/** How long a fault must last before a transfer repairs it, after 0, 1, 2 or more such attempts. */
+/** How long a fault must last before a transfer repairs it, after 0, 1, 2 or more setbacks. */
 const REPAIR_WAITS_MS = [0, CONFIRMATION_MS, 300_000, 1_500_000]
 /** The limit of that wait for a follower that is not served at all, and for a slow disk. */
 const MAX_URGENT_WAIT_MS = 60_000
@@ -85,10 +85,10 @@ const RULES = {
   // One follower is cut off from the leader, but not from the target. If that happens to the same follower
   // under each leader, its own network is at fault, and further transfers wait.
   'bad link': (view) =>
-    repairs(view, (leaderLink, targetLink, attempts) => {
+    repairs(view, (leaderLink, targetLink, setbacks) => {
       if (leaderLink.state !== 'bad') return null
       const [faultAgeMs = Infinity] = targetLink.faultAgesMs
-      const waitMs = stepOf(REPAIR_WAITS_MS, Math.max(attempts, Number(faultAgeMs < Infinity)))
+      const waitMs = stepOf(REPAIR_WAITS_MS, setbacks)
       // One late probe does not start a long wait again.
       const workingMs = targetLink.goodMs < CONFIRMATION_MS ? targetLink.goodMs : faultAgeMs
       return {
@@ -100,9 +100,9 @@ const RULES = {
   // The leader's link to a follower fails again and again, each time too briefly for the rule above, while
   // the target's link has been on time throughout.
   'unsteady link': (view) =>
-    repairs(view, ({ faultAgesMs: [lastMs = Infinity, previousMs = Infinity] }, { goodMs }, attempts) => {
+    repairs(view, ({ faultAgesMs: [lastMs = Infinity, previousMs = Infinity] }, { goodMs }, setbacks) => {
       if (lastMs > PRESENT_FAULT_MS || previousMs > goodMs) return null
-      return { requiredMs: stepOf(HOLDS_MS, attempts), elapsedMs: goodMs }
+      return { requiredMs: stepOf(HOLDS_MS, setbacks), elapsedMs: goodMs }
     }),
 
   'highest ID': (view) => {
@@ -158,15 +158,19 @@ function fasterIdsOf(view: LeaderView): number[] {
  */
 function repairs(
   view: LeaderView,
-  waitToReplace: (leaderLink: LinkQuality, targetLink: LinkQuality, attempts: number) => Wait | null,
+  waitToReplace: (leaderLink: LinkQuality, targetLink: LinkQuality, setbacks: number) => Wait | null,
 ): Target[] {
   const { leaderId, linkBetween, others } = view
   // A snapshot can fill a link, and would start again after each transfer.
   const followers = others.filter(({ isReceivingSnapshot }) => !isReceivingSnapshot)
   return successorsOf(view).flatMap((target) => {
     const gains = followers.flatMap(({ id }) => {
-      if (id === target.id || linkBetween(target.id, id).state !== 'good') return []
-      const wait = waitToReplace(linkBetween(leaderId, id), linkBetween(target.id, id), attemptsFor(view, id))
+      if (id === target.id) return []
+      const targetLink = linkBetween(target.id, id)
+      if (targetLink.state !== 'good') return []
+      // If the target's link has failed before, two members may be failing in turns.
+      const setbacks = Math.max(attemptsFor(view, id), Math.min(1, targetLink.faultAgesMs.length))
+      const wait = waitToReplace(linkBetween(leaderId, id), targetLink, setbacks)
       return wait ? { targetId: target.id, followerId: id, wait } : []
     })
     if (gains.length === 0 || !isFit(view, target)) return []
