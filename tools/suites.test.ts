@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { spawnSync } from 'node:child_process'
-import { existsSync, globSync } from 'node:fs'
+import { existsSync, globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { SUITES } from './suites.ts'
@@ -16,6 +16,11 @@ test('every listed program exists, and every suite in the tree is listed', () =>
   for (const path of listed) assert.ok(existsSync(join(ROOT, path)), `${path} does not exist`)
   for (const path of globSync('{testing/e2e/**,load/bench/*}/main.ts', { cwd: ROOT }))
     assert.ok(listed.includes(path.replaceAll('\\', '/')), `${path} is not listed`)
+})
+
+test('no name pattern of CI has alternatives, because the runner cannot report one that matches nothing', () => {
+  const script = readFileSync(join(ROOT, '.ci/run'), 'utf8')
+  assert.doesNotMatch(script, /(\$only|--test-name-pattern)[ =]'[^']*\|/)
 })
 
 test('a missing or unknown suite fails and lists the suites', () => {

@@ -12,7 +12,7 @@ import { ROOT } from '../project-files.ts'
 import { NO_REGISTRY } from '../registry.ts'
 import { HELP, parseRunnerOptions, type RunnerOptions } from './options.ts'
 import { print, Report } from './report.ts'
-import { changedFiles, groupByProcess, isAffected, testFilesAt } from './selection.ts'
+import { changedFiles, groupByProcess, isAffected, testFilesAt, unmatchedPatterns } from './selection.ts'
 
 const EXIT_CODE_USAGE = 64
 const EXIT_CODE_INTERRUPTED = 130
@@ -47,6 +47,16 @@ function runNode(nodeArgs: readonly string[], env: NodeJS.ProcessEnv = {}): numb
   )
 }
 
+/**
+ * Reports each name pattern that selects nothing, as after a test was renamed. A single pattern needs no
+ * check, because an empty run fails.
+ */
+function checkNamePatterns(listNames: () => readonly string[]): void {
+  if (options.namePatterns.length < 2) return
+  for (const pattern of unmatchedPatterns(options.namePatterns, listNames()))
+    report.fail(`no test matches --test-name-pattern '${pattern}'`)
+}
+
 /** Runs tests of the web UI, with Playwright's names for the options. Returns the exit code. */
 function runPlaywright({ namePatterns, skipPatterns, timeoutMs, junit, suiteArgs }: RunnerOptions): number {
   const flags = [
@@ -56,9 +66,20 @@ function runPlaywright({ namePatterns, skipPatterns, timeoutMs, junit, suiteArgs
     timeoutMs !== undefined && `--timeout=${timeoutMs}`,
     junit !== undefined && '--reporter=list,junit',
   ].filter((flag) => flag !== false)
-  return runNode(['pwa/e2e/main.ts', ...flags, ...suiteArgs], {
-    PLAYWRIGHT_JUNIT_OUTPUT_FILE: junit && resolve(junit),
+  const command = ['pwa/e2e/main.ts', ...flags, ...suiteArgs]
+  checkNamePatterns(() => listPlaywrightTests(command))
+  if (report.totals.failed > 0) return 1
+  return runNode(command, { PLAYWRIGHT_JUNIT_OUTPUT_FILE: junit && resolve(junit) })
+}
+
+/** Returns the tests that `command` selects, as Playwright matches them: the file's name, and the titles. */
+function listPlaywrightTests(command: readonly string[]): string[] {
+  const { stdout } = spawnSync(process.execPath, [...command, '--list'], {
+    cwd: ROOT,
+    encoding: 'utf8',
+    stdio: ['ignore', 'pipe', 'inherit'],
   })
+  return (stdout.match(/\S+ › .*/g) ?? []).map((line) => line.replace(/(:\d+:\d+)? ›/g, ''))
 }
 
 function selectFiles({ paths, slow = false, changed: revision, exclude = [] }: RunnerOptions): string[] {
@@ -171,5 +192,6 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP'])
     process.exit(EXIT_CODE_INTERRUPTED)
   })
 await (isSuite ? report.add(runProcess([firstPath]), 'live') : runFiles(selectFiles(options)))
+checkNamePatterns(() => report.testNames)
 await report.finish(options.junit)
 await exit(report.totals.failed === 0 ? 0 : 1)

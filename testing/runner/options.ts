@@ -10,7 +10,7 @@ project. A suite's main.ts or a .spec.ts must come first, and also takes the opt
   --slow                      Run the *.slow.test.ts files instead.
   --changed[=REVISION]        Run only the files that import a file which differs from REVISION (default: HEAD).
   --exclude GLOB              Leave out the matching files. Repeatable.
-  --test-name-pattern REGEXP  Run only the tests with a matching name. Repeatable.
+  --test-name-pattern REGEXP  Run only the tests with a matching name. Repeatable; each must match a test.
   --test-skip-pattern REGEXP  Leave out the tests with a matching name. Repeatable.
   --test-timeout MS           Fail a test after this time, unless it has a timeout of its own.
   --junit FILE                Also write a JUnit report.

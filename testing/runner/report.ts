@@ -17,6 +17,8 @@ export function print(text: string): void {
 
 export class Report {
   readonly totals = { passed: 0, failed: 0, skipped: 0 }
+  /** The names by which a pattern can select the tests that have started: alone, and after their parents. */
+  readonly testNames: string[] = []
   /** The skip messages, in the form `PREREQUISITE: reason`, with the number of tests for each. */
   private readonly skipCountsByReason = new Map<string, number>()
   private readonly eventsByProcess: TestEvent[][] = []
@@ -29,7 +31,12 @@ export class Report {
   async add(source: AsyncIterable<TestEvent>, shown: 'live' | 'all' | 'failures'): Promise<void> {
     const [events, output]: [TestEvent[], TestEvent[]] = [[], []]
     this.eventsByProcess.push(events)
+    let path: string[] = []
     for await (const event of source) {
+      if (event.type === 'test:start') {
+        path = [...path.slice(0, event.data.nesting), event.data.name]
+        this.testNames.push(event.data.name, path.join(' '))
+      }
       // The number of a test's subtests comes directly before its result.
       this.count(event, events.at(-1)?.type === 'test:plan')
       events.push(event)

@@ -88,6 +88,16 @@ test('fails if an argument selects nothing', () => {
   assert.equal(status, 1)
 })
 
+test('fails if one of several name patterns matches no test', () => {
+  const source = "test('a', () => {}); describe('b', () => test('c', () => {}))"
+  const select = (...patterns: string[]) =>
+    runSource(source, {}, ...patterns.map((pattern) => `--test-name-pattern=${pattern}`))
+  assert.equal(select('^a$', '^b c$', '^c$').status, 0)
+  const { status, stdout } = select('^a$', 'renamed')
+  assert.match(stdout, /no test matches --test-name-pattern 'renamed'\ntests: 1 passed, 1 failed/)
+  assert.equal(status, 1)
+})
+
 test('a skipped test or suite is reported, and fails with CI=true', () => {
   const source = "test('a', { skip: 'k6: not installed' }, () => {}); describe('b', { skip: true }, () => {})"
   const local = runSource(source)

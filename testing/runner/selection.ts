@@ -39,6 +39,11 @@ export function isAffected(testFile: string, changed: readonly string[]): boolea
   )
 }
 
+/** Returns the patterns that match none of the tests' `names`. */
+export function unmatchedPatterns(patterns: readonly string[], names: readonly string[]): string[] {
+  return patterns.filter((pattern) => !names.some((name) => RegExp(pattern).test(name)))
+}
+
 /**
  * Returns the files of each process, with the largest group first. The fast files below a folder such as
  * `tracker/swarm` share one, because loading their modules costs more than their tests.
