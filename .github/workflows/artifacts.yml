@@ -25,6 +25,7 @@ jobs:
           package-manager-cache: false
       - uses: mamba-org/setup-micromamba@d7c9bd84e824b79d2af72a2d4196c7f4300d3476 # v3.0.0
       - run: npm ci --ignore-scripts
+      - run: node tools/release/version.ts --from-tag
       - run: npm run release -- --publishable
       - uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
         with:
@@ -41,6 +42,8 @@ jobs:
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest, windows-latest]
     runs-on: ${{ matrix.os }}
+    # The other platforms only report their result, because the README does not yet claim that Skep runs there.
+    continue-on-error: ${{ matrix.os != 'ubuntu-24.04' }}
     timeout-minutes: 15
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -54,4 +57,7 @@ jobs:
         with:
           name: dist
           path: dist
+      - run: node tools/release/version.ts --from-tag
       - run: node testing/e2e/release/smoke-all.ts dist
+        # Shorter than the job's limit, which would cancel the job instead of failing it.
+        timeout-minutes: 10

@@ -1,10 +1,10 @@
-# Tests and publishes a tag such as v1.2.3. See docs/development/releasing.md. `npm run e2e -- publish` runs the
-# `run` steps of this file and of artifacts.yml.
+# Tests and publishes a tag such as v1.2.3 or v1.2.3-rc.1. See docs/development/releasing.md.
+# `npm run e2e -- publish` runs the `run` steps of this file and of artifacts.yml.
 name: Release
 
 on:
   push:
-    tags: ['v[0-9]+.[0-9]+.[0-9]+']
+    tags: ['v[0-9]+.[0-9]+.[0-9]+', 'v[0-9]+.[0-9]+.[0-9]+-rc.[0-9]+']
 
 permissions:
   contents: read
@@ -25,6 +25,7 @@ jobs:
         with:
           node-version: 26
           package-manager-cache: false
+      - run: node tools/release/version.ts --from-tag
       - run: node tools/release/publish/main.ts check
 
   ci:
@@ -54,6 +55,7 @@ jobs:
         with:
           name: dist
           path: dist
+      - run: node tools/release/version.ts --from-tag
       - run: node tools/release/publish/main.ts upload dist
         env:
           GH_TOKEN: ${{ github.token }}

@@ -1,4 +1,7 @@
 // Copies the version in the root package.json into the files that repeat it. `npm version` runs this script.
+//
+// With --from-tag, it gives the checkout the version of the release candidate that GITHUB_REF names, if any.
+// Each job of a release does that first, so a candidate and its release can be tags of the same commit.
 
 import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -21,15 +24,32 @@ export function readRevision(): string {
   return git.status === 0 ? git.stdout.trim() : ''
 }
 
-/** Each file that repeats the version, with a pattern for the text that precedes the version. */
+/** Returns `1.2.3` for `1.2.3-rc.1`, and for `1.2.3` itself. */
+export function finalVersionOf(version: string): string {
+  return version.replace(/-.*/, '')
+}
+
+export function isPrerelease(version: string): boolean {
+  return version !== finalVersionOf(version)
+}
+
+/** Returns the version that a Git reference names, if it is the tag of a release candidate of `version`. */
+export function candidateVersionIn(ref: string, version: string): string | undefined {
+  const [, candidate, final] = /^refs\/tags\/v((.*)-rc\.(?:0|[1-9]\d*))$/.exec(ref) ?? []
+  return final === version ? candidate : undefined
+}
+
+/** Each file that names the version, with a pattern for the text that precedes the version. */
 const PREFIX_BY_FILE: Readonly<Record<string, RegExp>> = {
   Dockerfile: /^ARG VERSION=/,
   'README.md': /\*\*Status:\*\* version /,
   'charts/skep/Chart.yaml': /^version: |^appVersion: /,
   'charts/skep-csi/Chart.yaml': /^version: |^appVersion: /,
+  'charts/skep-operator/Chart.yaml': /^version: |^appVersion: /,
   'docs/getting-started/quickstart.md': /^ {2}Skep /,
   'docs/kubernetes/install.md': /registry\.example\/skep:/,
   'manifests/k6/testrun.yaml': /registry\.example\/skep:/,
+  'package.json': /^ {2}"version": "/,
 }
 
 /**
@@ -48,4 +68,8 @@ export function filesToUpdate(version: string): Map<string, string> {
   return updated
 }
 
-if (import.meta.main) for (const [path, text] of filesToUpdate(VERSION)) writeFileSync(join(ROOT, path), text)
+if (import.meta.main) {
+  const ref = process.env.GITHUB_REF ?? ''
+  const candidate = process.argv.includes('--from-tag') ? candidateVersionIn(ref, VERSION) : undefined
+  for (const [path, text] of filesToUpdate(candidate ?? VERSION)) writeFileSync(join(ROOT, path), text)
+}

@@ -34,6 +34,11 @@ test('a fix of an older version does not become the latest', () => {
   assert.equal(isLatest('0.10.0', ['0.9.1', '0.10.0', 'latest', 'sha256-ab', '1.0.0-rc.1']), true)
 })
 
+test('a release candidate never becomes the latest, and its final version does', () => {
+  for (const tags of [[], ['0.8.0'], ['0.9.0']]) assert.equal(isLatest('0.9.0-rc.1', tags), false)
+  assert.equal(isLatest('0.9.0', ['0.8.0', '0.9.0-rc.1']), true)
+})
+
 test("the notes have only the version's section, with absolute links and unwrapped lines", () => {
   const notes = releaseNotes('1.2.3', CHANGELOG, readDestination(ENV))
   assert.equal(
@@ -44,6 +49,11 @@ test("the notes have only the version's section, with absolute links and unwrapp
 - Another.`,
   )
   assert.throws(() => releaseNotes('1.2.4', CHANGELOG, readDestination(ENV)), /no section "## 1\.2\.4/)
+})
+
+test("a release candidate's notes are those of its final version, with its own version", () => {
+  const notesOf = (version: string) => releaseNotes(version, CHANGELOG, readDestination(ENV))
+  assert.equal(notesOf('1.2.3-rc.1'), notesOf('1.2.3').replaceAll('1.2.3', '1.2.3-rc.1'))
 })
 
 test('a package name that npm would refuse is an error', () => {

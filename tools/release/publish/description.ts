@@ -1,27 +1,29 @@
 // What a release says about itself: its notes, its provenance, and whether it is the latest.
 
 import { type Destination, FILE_NAMES, requireVariable } from '../names.ts'
-import { NODE_ENGINES } from '../version.ts'
+import { finalVersionOf, isPrerelease, NODE_ENGINES } from '../version.ts'
 
 const WORKFLOW_PATH = '.github/workflows/release.yml'
 const OIDC_ISSUER = 'https://token.actions.githubusercontent.com'
 
-/** Returns true if no `X.Y.Z` among `tags` is higher than `version`. */
+/** Returns true if `version` is not a prerelease, and no `X.Y.Z` among `tags` is higher. */
 export function isLatest(version: string, tags: readonly string[]): boolean {
+  if (isPrerelease(version)) return false
   return tags
     .filter((tag) => /^\d+\.\d+\.\d+$/.test(tag))
     .every((tag) => tag.localeCompare(version, 'en', { numeric: true }) <= 0)
 }
 
 /**
- * Returns the notes in Markdown: how to install and verify the release, and its section of the changelog.
- * Throws if that section is missing.
+ * Returns the notes in Markdown: how to install, verify and mirror the release, and its section of the
+ * changelog. A release candidate has the section of its final version. Throws if that section is missing.
  */
 export function releaseNotes(version: string, changelog: string, destination: Destination): string {
   const { sourceUrl, image, charts, packageName } = destination
-  const section = changelog.split(/^## /m).find((one) => one.startsWith(`${version} - `))
+  const final = finalVersionOf(version)
+  const section = changelog.split(/^## /m).find((one) => one.startsWith(`${final} - `))
   if (section === undefined)
-    throw new Error(`CHANGELOG.md has no section "## ${version} - YYYY-MM-DD"; rename "## Unreleased"`)
+    throw new Error(`CHANGELOG.md has no section "## ${final} - YYYY-MM-DD"; rename "## Unreleased"`)
   const changes = section
     .replace(/.*\n+/, '')
     // A release's page does not resolve relative links, and it shows every line break.
@@ -42,7 +44,7 @@ ${changes.trim()}
 
 ### Verify
 
-These commands need a current cosign 3 and crane. The last three read the files that you have downloaded from this page.
+These commands need cosign 2.6 or later, and crane. The last three read the files that you have downloaded from this page.
 
 \`\`\`bash
 signer=(--certificate-oidc-issuer ${OIDC_ISSUER} --certificate-identity ${identity})
@@ -54,6 +56,17 @@ cosign verify-blob "\${signer[@]}" --bundle ${FILE_NAMES.signature} ${FILE_NAMES
 cosign verify-blob-attestation "\${signer[@]}" --type slsaprovenance1 --bundle ${FILE_NAMES.provenance} ${FILE_NAMES.checksums}
 sha256sum --check --ignore-missing ${FILE_NAMES.checksums}
 \`\`\`
+
+### Mirror
+
+Signatures have their own tags, so a copy of one tag loses them. Copy all tags of the image, and of each chart that you use:
+
+\`\`\`sh
+crane copy --all-tags ${image} MIRROR
+crane copy --all-tags ${charts}/skep MIRROR/charts/skep
+\`\`\`
+
+Then install the chart with \`--set image.repository=MIRROR\`. \`skopeo sync --all\` also copies the signatures. \`oras cp -r\` copies only those that cosign 3 finds.
 `
 }
 

@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ARCHITECTURES, type Destination, FILE_NAMES, readDestination, requireVariable } from '../names.ts'
 import { run } from '../programs.ts'
-import { ROOT, VERSION } from '../version.ts'
+import { isPrerelease, ROOT, VERSION } from '../version.ts'
 import { isLatest, provenancePredicate, releaseNotes } from './description.ts'
 import { chartParts, imagePart, listTags, packagePart, viewPackage } from './registries.ts'
 
@@ -81,7 +81,8 @@ async function publishFiles({ sourceUrl }: Destination, notes: string, latest: b
   if (missing.length > 0) await run(release('upload', '--clobber', ...missing))
   // The owner may have created the release in the browser, with a text of their own.
   const input = body.includes(FILE_NAMES.signature) ? body : `${body}\n\n${notes}`.trim()
-  await run(release('edit', '--draft=false', `--latest=${latest}`, '--notes-file=-'), { input })
+  const flags = ['--draft=false', `--prerelease=${isPrerelease(VERSION)}`, `--latest=${latest}`]
+  await run(release('edit', ...flags, '--notes-file=-'), { input })
 }
 
 /** Publishes the files in the current directory. */
@@ -91,11 +92,12 @@ async function upload(destination: Destination, notes: string): Promise<void> {
   using temporary = mkdtempDisposableSync(join(tmpdir(), 'skep-publish-'))
   await logIn(temporary.path)
   const latest = isLatest(VERSION, await listTags(image))
+  const distTag = latest ? 'latest' : isPrerelease(VERSION) ? 'next' : 'previous'
   // The charts need the image. npm is last, because a version there cannot be deleted and used again.
   const parts = [
     await imagePart(image),
     ...(await chartParts(charts)),
-    await packagePart(packageName, latest ? 'latest' : 'previous'),
+    await packagePart(packageName, distTag),
   ]
   for (const { name, builtDigest, publishedDigest } of parts)
     if (publishedDigest !== undefined && publishedDigest !== builtDigest)

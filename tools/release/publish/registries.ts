@@ -24,6 +24,13 @@ type Manifest = { config: { digest: string }; layers: { digest: string }[] }
 /** GitHub's registry can also report a repository that does not exist yet as DENIED. */
 const OCI_NOT_FOUND = /MANIFEST_UNKNOWN|NAME_UNKNOWN|DENIED/
 
+/**
+ * The flags of cosign for each format in which an item is signed. The default is a Sigstore bundle, which
+ * cosign 2.6 does not find in a registry without the referrers API. cosign refuses to write the older format
+ * with its default signing configuration. The rehearsal cannot show that, because it never uses one.
+ */
+const SIGNATURE_FORMATS = [[], ['--new-bundle-format=false', '--use-signing-config=false']]
+
 const NPM_POLL_INTERVAL_MS = 30_000
 
 /** Returns the tags of a repository, or none if it does not exist. */
@@ -50,8 +57,10 @@ async function readImageId(file: string): Promise<string> {
 
 async function signAndAttest(target: readonly string[], type: string, predicate: string): Promise<void> {
   const pinned = await run(['crane', 'digest', '--full-ref', ...target])
-  await run(['cosign', 'sign', '--yes', pinned])
-  await run(['cosign', 'attest', '--yes', '--type', type, '--predicate', predicate, pinned])
+  for (const format of SIGNATURE_FORMATS) {
+    await run(['cosign', 'sign', '--yes', ...format, pinned])
+    await run(['cosign', 'attest', '--yes', ...format, '--type', type, '--predicate', predicate, pinned])
+  }
 }
 
 /** The index of the images. It gets the provenance, and each image gets its own SBOM. */
