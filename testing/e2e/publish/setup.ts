@@ -28,6 +28,8 @@ import type { Runner } from './workflow.ts'
 
 export const IMAGE = `${OCI_REGISTRY}/example/skep`
 export const PACKAGE_NAME = '@example/skep-tracker'
+/** A release candidate of this tree's version. */
+export const CANDIDATE = `${VERSION}-rc.1`
 
 /** Downloads what is not cached. Call it first outside the namespaces. */
 export async function installTools() {
@@ -35,7 +37,10 @@ export async function installTools() {
   await installRegistries()
   const servers = await buildServers(print)
   if (servers.kind === 'missing') skipSuite('kubernetes', servers.reason)
-  const programs = new Map([['helm3', (await requireKubeTools()).helm3]])
+  const programs = new Map([
+    ['helm3', (await requireKubeTools()).helm3],
+    ['cosign2', await installCondaProgram('cosign=2.6.0', 'cosign')],
+  ])
   for (const [name, spec] of Object.entries(PINNED_PROGRAMS))
     programs.set(name, await installCondaProgram(spec, name))
   const [, arm64Node] = await installQemu()
@@ -52,13 +57,14 @@ async function pushArm64Base(folder: string, node: string, env: NodeJS.ProcessEn
 /** Starts everything in `folder`. `cleanup` stops it. */
 export async function setUp(folder: string, cleanup: AsyncDisposableStack) {
   const { programs, arm64Node, npmCache, docker, kubeServers } = await installTools()
-  const [bin, userBin, home, dist] = [
+  const [bin, userBin, home, dist, candidateDist] = [
     join(folder, 'bin'),
     join(folder, 'user-bin'),
     join(folder, 'home'),
     join(folder, 'dist'),
+    join(folder, 'candidate-dist'),
   ]
-  for (const path of [bin, userBin, home, dist]) mkdirSync(path)
+  for (const path of [bin, userBin, home, dist, candidateDist]) mkdirSync(path)
   chmodSync(folder, 0o755)
   chownSync(home, UNPRIVILEGED_ID, UNPRIVILEGED_ID)
   cpSync(process.execPath, join(bin, 'node'))
@@ -90,10 +96,14 @@ export async function setUp(folder: string, cleanup: AsyncDisposableStack) {
     COSIGN_USE_SIGNING_CONFIG: 'false',
     COSIGN_TLOG_UPLOAD: 'false',
   }
-  await sh('cosign generate-key-pair; cosign generate-key-pair --output-key-prefix other', {
-    cwd: folder,
-    env: { ...userEnv, ...withKey },
-  })
+  await sh(
+    `cosign generate-key-pair; cosign generate-key-pair --output-key-prefix other
+    cosign trusted-root create --out trusted-root.json`,
+    {
+      cwd: folder,
+      env: { ...userEnv, ...withKey },
+    },
+  )
   const runner: Runner = {
     dist,
     env: {
@@ -120,9 +130,15 @@ export async function setUp(folder: string, cleanup: AsyncDisposableStack) {
       NPM_CONFIG_PROVENANCE: 'false',
     },
   }
+  const candidateRunner: Runner = {
+    ...runner,
+    dist: candidateDist,
+    env: { ...runner.env, GITHUB_REF: `refs/tags/v${CANDIDATE}` },
+  }
   const registry = (await sh('npm config get registry')).trim()
   return {
     runner,
+    candidateRunner,
     /** Makes npm install the lockfile's packages without a network. */
     offlineNpm: { npm_config_cache: npmCache, npm_config_offline: 'true', npm_config_registry: registry },
     userEnv,
