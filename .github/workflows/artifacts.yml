@@ -42,7 +42,7 @@ jobs:
       matrix:
         os: [ubuntu-24.04, ubuntu-24.04-arm, macos-latest, windows-latest]
     runs-on: ${{ matrix.os }}
-    # The other platforms only report their result, because the README does not yet claim that Skep runs there.
+    # A platform on which Skep has never run reports its result, but does not block a release.
     continue-on-error: ${{ matrix.os != 'ubuntu-24.04' }}
     timeout-minutes: 15
     steps:
