@@ -15,7 +15,7 @@ import { skepVersion } from '@skep/runtime/version.ts'
 import { errorMessageOf, isWriteConflict, type WatchedKind } from './api/clients.ts'
 import { type OperatorConfig, parseOperatorOptions } from './config.ts'
 import { createAccessListClient } from './controller/access-lists.ts'
-import { reconcileBackup } from './controller/backup.ts'
+import { reconcileBackup, syncClusterBackup } from './controller/backup.ts'
 import { clusterKey, type ReconcileContext } from './controller/context.ts'
 import { releaseReplicasField } from './controller/external-replicas.ts'
 import { issueCertificate } from './controller/issuer.ts'
@@ -287,6 +287,7 @@ async function reconcile({ context, lists, metrics, log }: Operator, key: string
   if (step !== 'none' && stepError === null) log.info({ cluster, step, reason: plan.reason }, plan.message)
   else await syncSettings(context, lists, namespace, name).catch(report)
   await disableOrphanedLists(context, lists, namespace, name).catch(report)
+  await syncClusterBackup(context, namespace, name).catch(report)
   return plan.requeueAfterMs
 }
 

@@ -9,11 +9,11 @@ import { request as requestHttps } from 'node:https'
 import { isIP } from 'node:net'
 import { promisify } from 'node:util'
 import { unzip } from 'node:zlib'
+import type { HttpsProxy } from '@skep/runtime/https-proxy.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { decode } from '@skep/wire/bittorrent/bencode.ts'
 import { REPLY_LIMITS } from '@skep/wire/tracker/http-tracker.ts'
 import { type AddressPolicy, type HostPort, hostPortOf } from './address-policy.ts'
-import type { HttpsProxy } from './https-proxy.ts'
 
 /** If one IP address of a host has not responded after this long, the next is tried in parallel. */
 const NEXT_ADDRESS_DELAY_MS = 1500

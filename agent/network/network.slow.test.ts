@@ -39,7 +39,7 @@ async function assertListensOn(port: number): Promise<void> {
 
 test('only agent/network opens sockets to other machines', () => {
   const opensSockets =
-    /import \{[^}]*(?<!type )\b(connect|createConnection|createSocket|Agent|lookup|Resolver)\b[^}]*\} from 'node:|[^.\w]fetch\(|new WebSocket\([^{\n]*$|newAddressPolicy\([^,\n]*\)/m
+    /import \{[^}]*(?<!type )\b(connect|createConnection|createSocket|Agent|lookup|Resolver)\b[^}]*\} from 'node:|[^.\w]fetch\(|openHttpsProxy\(|new WebSocket\([^{\n]*$|newAddressPolicy\([^,\n]*\)/m
   const root = join(import.meta.dirname, '..')
   const files = globSync('**/*.ts', {
     cwd: root,
@@ -59,7 +59,7 @@ test('only agent/network opens sockets to other machines', () => {
     // BEP 34 lookups, which are off with an interface or a proxy.
     'discovery/tracker-records.ts',
     // `HTTPS_PROXY`, which is ignored with an interface or a proxy.
-    'network/https-proxy.ts',
+    'origin/client.ts',
   ])
 })
 

@@ -4,6 +4,7 @@
 import type { Agent, IncomingMessage } from 'node:http'
 import { finished } from 'node:stream/promises'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { type HttpsProxy, openHttpsProxy } from '@skep/runtime/https-proxy.ts'
 import { describeRefusal, isBusyStatus } from '@skep/runtime/s3/errors.ts'
 import type { DatasetFailure } from '@skep/wire/agent/datasets.ts'
 import type { OriginOptions } from '@skep/wire/agent/origin.ts'
@@ -15,7 +16,6 @@ import {
   openFollowingRedirects,
   parseRetryAfterSeconds,
 } from '../network/fetch.ts'
-import { type HttpsProxy, openHttpsProxy } from '../network/https-proxy.ts'
 
 /** A request fails if the origin sends nothing for this long. */
 const IDLE_TIMEOUT_MS = 30_000

@@ -170,6 +170,17 @@ cluster:
     className: null
     # -- Whether to Retain or Delete volumes when the cluster is deleted or scaled down.
     retention: Retain
+  backup:
+    # -- Backup schedule in cron format, in UTC, such as "0 3 * * *". If unset, the release takes no backups.
+    schedule: null
+    # -- Number of backups to keep. If unset, 7.
+    keep: null
+    # -- Include the secrets that keep passkeys, client keys and tokens valid after a restore.
+    withCredentials: null
+    # -- Volume for the backups: size and className, or the claimName of an existing one. If unset, 10Gi. It outlives the release.
+    storage: null
+    # -- S3 folder to use instead of a volume: url, and credentialsSecretName or roleARN (kubectl explain tc.spec.backup.s3).
+    s3: null
 
 certManager:
   # -- cert-manager issuer for the client-facing certificate, such as {name: letsencrypt, kind: ClusterIssuer}. Disabled if empty.

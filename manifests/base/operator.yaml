@@ -74,6 +74,14 @@ rules:
   - apiGroups:
       - skep.dev
     resources:
+      - trackerbackups
+    verbs:
+      - create
+      - patch
+      - delete
+  - apiGroups:
+      - skep.dev
+    resources:
       - trackerclusters/status
       - torrentpolicies/status
       - trackerbackups/status

@@ -1,10 +1,10 @@
 // Schema of the TrackerCluster spec. validate.ts has the operator's checks that involve several fields.
 
-import { endpointSchema } from '@skep/wire/agent/origin.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { ORIGIN_PATTERN } from '@skep/wire/tracker/origins.ts'
 import { BASE_WEBSOCKET_COUNT, MAX_WEBSOCKET_LIMIT } from '@skep/wire/tracker/websocket-memory.ts'
 import * as v from 'valibot'
+import { S3_FOLDER_SCHEMA, SCHEDULED_BACKUP_SCHEMA } from './backup-spec.ts'
 import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
 import {
   BOOLEAN_SCHEMA,
@@ -16,7 +16,6 @@ import {
   listWithMaxItems,
   objectNameSchema,
   optionalField,
-  requiredField,
   STRING_MAP_SCHEMA,
   STRING_SCHEMA,
   stringMatching,
@@ -486,26 +485,6 @@ const ROLLOUT_SCHEMA = v.object({
   ),
 })
 
-export const S3_FOLDER_SCHEMA = v.object({
-  url: requiredField(
-    // A URL would lose the segments `.` and `..`.
-    stringMatching(
-      /^s3:\/\/[a-z0-9][a-z0-9._-]+(\/\.*[^/.][^/]*)*\/?$/,
-      512,
-      (url) => `must be s3://BUCKET or s3://BUCKET/FOLDER, not "${url}"`,
-    ),
-    's3://BUCKET or s3://BUCKET/FOLDER.',
-  ),
-  endpoint: optionalField(
-    v.pipe(endpointSchema, v.maxLength(512)),
-    'URL of the S3 server. Defaults to Amazon S3.',
-  ),
-  credentialsSecretName: requiredField(
-    objectNameSchema('Secret'),
-    'A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.',
-  ),
-})
-
 const RESTORE_FROM_SCHEMA = withCelRules(
   v.object({
     backup: optionalField(
@@ -724,6 +703,10 @@ const SPEC_FIELDS_SCHEMA = v.object({
     300,
     'Seconds that a replica may be unreachable before the operator recreates it with an empty volume, ' +
       'from 30 to 86400.',
+  ),
+  backup: optionalField(
+    SCHEDULED_BACKUP_SCHEMA,
+    "Scheduled backups. The operator copies these fields to a TrackerBackup with the cluster's name.",
   ),
   restoreFrom: optionalField(
     RESTORE_FROM_SCHEMA,

@@ -3,7 +3,8 @@
 import { MAX_KEPT_VERSIONS, MAX_URLS_PER_SOURCE } from '@skep/wire/agent/datasets.ts'
 import { endpointSchema, MAX_PATTERNS, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
-import { CLUSTER_SPEC_SCHEMA, S3_FOLDER_SCHEMA } from './cluster-spec.ts'
+import { BACKUP_FIELDS, S3_FOLDER_SCHEMA, SCHEDULE_SCHEMA } from './backup-spec.ts'
+import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import {
   CLUSTER_STATUS_SCHEMA,
   type CONDITION_SCHEMA,
@@ -11,8 +12,6 @@ import {
   OBSERVED_GENERATION_FIELD,
 } from './cluster-status.ts'
 import {
-  BOOLEAN_SCHEMA,
-  byteQuantitySchema,
   DATA_ENTRY_NAME_SCHEMA,
   fieldWithCrdDefault,
   INT64_SCHEMA,
@@ -34,6 +33,9 @@ export const API_VERSION = 'v1alpha1'
 
 /** Maximum length of a cluster name, so that it fits in a DNS label with a suffix such as "-replicas". */
 export const MAX_CLUSTER_NAME_LENGTH = 50
+
+/** The name of a CronJob has at most 52 characters, and that of a backup ends in "-backup". */
+const MAX_SCHEDULED_BACKUP_NAME_LENGTH = 45
 
 const IS_BOOTSTRAPPED_CEL = 'has(oldSelf.status) && has(oldSelf.status.clusterID)'
 
@@ -71,6 +73,11 @@ const CLUSTER_SCHEMA = withCelRules(
     rule: `!(${IS_BOOTSTRAPPED_CEL}) || (has(self.spec.restoreFrom) == has(oldSelf.spec.restoreFrom) && (!has(self.spec.restoreFrom) || self.spec.restoreFrom == oldSelf.spec.restoreFrom))`,
     message: 'spec.restoreFrom is immutable after the cluster has bootstrapped',
     fieldPath: '.spec.restoreFrom',
+  },
+  {
+    rule: `!has(self.spec.backup) || self.metadata.name.size() <= ${MAX_SCHEDULED_BACKUP_NAME_LENGTH}`,
+    message: `spec.backup requires a name of at most ${MAX_SCHEDULED_BACKUP_NAME_LENGTH} characters: create a TrackerBackup instead`,
+    fieldPath: '.spec.backup',
   },
 )
 
@@ -124,47 +131,13 @@ const TORRENT_POLICY_SCHEMA = v.object({
   status: optionalField(POLICY_STATUS_SCHEMA, 'Most recently observed state of the list.'),
 })
 
-const BACKUP_STORAGE_SCHEMA = v.object({
-  claimName: optionalField(
-    objectNameSchema('PersistentVolumeClaim'),
-    'Name of an existing PersistentVolumeClaim. If unset, the operator creates the claim <name>-backup.',
-  ),
-  size: fieldWithCrdDefault(
-    byteQuantitySchema((size) => `must be a quantity such as 10Gi, not "${size}"`),
-    '10Gi',
-    'Size of the claim that the operator creates.',
-  ),
-  className: optionalField(
-    objectNameSchema('StorageClass'),
-    'StorageClass of the PersistentVolumeClaim that the operator creates. Defaults to the default ' +
-      'StorageClass.',
-  ),
-})
-
 export const BACKUP_SPEC_SCHEMA = v.object({
   clusterName: CLUSTER_NAME_FIELD,
   schedule: optionalField(
-    v.pipe(STRING_SCHEMA, v.minLength(9), v.maxLength(100)),
+    SCHEDULE_SCHEMA,
     'Backup schedule in cron format, in UTC. If unset, one backup is taken immediately.',
   ),
-  suspend: fieldWithCrdDefault(BOOLEAN_SCHEMA, false, 'Suspends new backups.'),
-  keep: fieldWithCrdDefault(
-    integerInRange(1, 1000),
-    7,
-    'Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful backup.',
-  ),
-  withCredentials: fieldWithCrdDefault(
-    BOOLEAN_SCHEMA,
-    false,
-    'Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict ' +
-      'access to the backups if you enable this.',
-  ),
-  storage: fieldWithCrdDefault(
-    BACKUP_STORAGE_SCHEMA,
-    {},
-    'Volume that stores the backup files, unless s3 is set.',
-  ),
-  s3: optionalField(S3_FOLDER_SCHEMA, 'S3 folder that stores the backup files.'),
+  ...BACKUP_FIELDS,
 })
 
 const BACKUP_STATUS_SCHEMA = v.object({

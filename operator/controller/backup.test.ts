@@ -1,4 +1,4 @@
-// Tests TrackerBackup reconciliation (Job, CronJob and status) and the naming and ordering of backup files.
+// Tests TrackerBackup reconciliation (Job, CronJob and status) and the TrackerBackup for `spec.backup`.
 
 import assert from 'node:assert/strict'
 import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
@@ -7,9 +7,8 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { ApiError } from '../api/clients.ts'
 import type { TrackerBackup } from '../api/types.ts'
-import { backupFileName, backupsNewestFirst } from '../jobs/backup.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
-import { reconcileBackup } from './backup.ts'
+import { reconcileBackup, syncClusterBackup } from './backup.ts'
 import { createDemoCluster, createTestContext, type TestContext } from './fixtures/context.ts'
 
 function createTrackerBackup({ apiServer }: TestContext, spec: Partial<TrackerBackup['spec']> = {}): void {
@@ -164,20 +163,30 @@ test('a mistyped StorageClass is reported and can be corrected, but a bound clai
   assert.equal(await recreateWith('slow'), 'fast')
 })
 
-test('backup files are named by time, and listing skips partial files and other clusters', () => {
-  assert.equal(backupFileName('demo', Date.parse('2026-11-21T14:05:01.999Z')), 'demo-20261121T140501Z.skep')
-  const names = [
-    'demo-20251231T235959Z.skep',
-    'demo-20260101T000000Z.skep',
-    '.demo-20260101T000001Z.skep.part',
-    'demo-2-20260102T000000Z.skep',
-    'notes.txt',
-  ]
-  assert.deepEqual(backupsNewestFirst(names, 'demo'), [
-    'demo-20260101T000000Z.skep',
-    'demo-20251231T235959Z.skep',
-  ])
-  assert.equal(backupsNewestFirst(names, null)[0], 'demo-2-20260102T000000Z.skep')
+test('spec.backup creates, updates and deletes a TrackerBackup, but never one that the user created', async () => {
+  const w = createTestContext()
+  createDemoCluster(w, {})
+  const stored = () => w.apiServer.get('TrackerBackup', 'ns', 'demo')?.spec
+  const syncWith = (backup?: object) => {
+    const cluster = w.apiServer.get('TrackerCluster', 'ns', 'demo')!
+    w.apiServer.updateObject(cluster, { spec: { ...cluster.spec, backup } })
+    return syncClusterBackup(w, 'ns', 'demo')
+  }
+  for (const backup of [{ schedule: '0 3 * * *' }, { schedule: '0 4 * * *', withCredentials: true }]) {
+    await syncWith(backup)
+    await syncWith(backup)
+    assert.partialDeepStrictEqual(stored(), { clusterName: 'demo', ...backup })
+  }
+  assert.equal(w.writeAndEventLog.filter((line) => line === 'apply TrackerBackup demo').length, 2)
+  await syncWith()
+  assert.equal(stored(), undefined)
+
+  const spec = { clusterName: 'other' }
+  const metadata = { name: 'demo', namespace: 'ns' }
+  w.apiServer.create({ apiVersion: 'skep.dev/v1alpha1', kind: 'TrackerBackup', metadata, spec })
+  await assert.rejects(syncWith({ schedule: '0 3 * * *' }), /already exists/)
+  await syncWith()
+  assert.partialDeepStrictEqual(stored(), spec)
 })
 
 test('the purge Job deletes everything on a volume except lost+found', async () => {

@@ -3,9 +3,14 @@
 
 import { ApiError, HTTP_CONFLICT, type KubeObject, type KubernetesApi } from '../api/clients.ts'
 import { withDefaultImage, withSpecDefaults } from '../api/defaults.ts'
-import { BACKUP_NAME_LABEL } from '../api/labels.ts'
+import { BACKUP_NAME_LABEL, standardLabels } from '../api/labels.ts'
 import { type ConditionState, conditionState, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
-import { backupLocationOf, buildBackupJobOrCronJob, buildBackupVolumeClaim } from '../resources/backup.ts'
+import {
+  backupLocationOf,
+  buildBackupJobOrCronJob,
+  buildBackupVolumeClaim,
+  buildClusterBackup,
+} from '../resources/backup.ts'
 import { hashOf } from '../resources/drift.ts'
 import { withUserMetadata } from '../resources/metadata.ts'
 import { withHashAnnotation } from '../resources/objects.ts'
@@ -40,6 +45,38 @@ export async function reconcileBackup(
   await recordChangeOfReason(context, backup, status.conditions[0]!)
   await writeStatusIfChanged(context, backup, status)
   return runs.some((r) => r.state === 'running') ? REQUEUE_WHILE_JOB_RUNS_MS : REQUEUE_WHEN_IDLE_MS
+}
+
+/**
+ * Creates, updates or deletes the TrackerBackup for a cluster's `spec.backup`. Throws if the user has created
+ * one with that name.
+ */
+export async function syncClusterBackup(
+  context: ReconcileContext,
+  namespace: string,
+  name: string,
+): Promise<void> {
+  const { api } = context
+  const cluster = api.getCached('TrackerCluster', namespace, name)
+  if (cluster === null || cluster.spec.paused || cluster.metadata.deletionTimestamp !== undefined) return
+  const existing = api.getCached('TrackerBackup', namespace, name)
+  // Labels identify it, because it has no owner reference after the cluster was replaced or restored.
+  const isOwn = Object.entries(standardLabels(name, 'backup')).every(
+    ([key, value]) => existing?.metadata.labels?.[key] === value,
+  )
+  const backup = buildClusterBackup(cluster)
+  if (backup === null) {
+    if (isOwn) await api.delete('TrackerBackup', namespace, name, { uid: existing!.metadata.uid })
+    return
+  }
+  if (existing !== null && !isOwn)
+    throw new Error(
+      `cannot apply spec.backup: a TrackerBackup named ${name} already exists; delete it, which keeps its files`,
+    )
+  const desired = withHashAnnotation(withUserMetadata(backup, cluster.spec))
+  const { admitted } = clusterState(context, cluster)
+  if (existing === null || admitted.hasDrifted(desired, existing))
+    admitted.record(desired, await api.serverSideApply(desired))
 }
 
 /** Returns the condition for a volume, a pod or a scheduled Job that cannot be created, or null. */

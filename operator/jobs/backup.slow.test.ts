@@ -2,12 +2,10 @@
 
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
-import { mkdtempSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { copyFileSync, globSync, readdirSync, readFileSync, truncateSync, utimesSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { after, test } from 'node:test'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
-import { type Flags, runProgram, toFlags } from '@skep/testing/harness/processes.ts'
 import {
   ACCESS_KEY,
   REGION,
@@ -16,62 +14,45 @@ import {
   startRelay,
   startS3Server,
 } from '@skep/testing/harness/s3.ts'
-import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { openBucket } from './bucket.ts'
+import { backUp, newFolder, restore } from './fixtures/jobs.ts'
 
-const root = mkdtempSync(join(tmpdir(), 'skep-backup-'))
 const lost = await Replicas.startLocal(newFolder(), 1)
 const successor = await Replicas.startLocal(newFolder(), 1)
-after(async () => {
-  await Promise.all([lost.killAll(), successor.killAll()])
-  rmSync(root, { recursive: true })
+after(() => Promise.all([lost.killAll(), successor.killAll()]))
+
+test("retention on a volume deletes only this TrackerBackup's backups of this cluster", async () => {
+  const folder = newFolder({ '.skep-backup-abandoned': '', '.skep-backup-running': '' })
+  utimesSync(join(folder, '.skep-backup-abandoned'), 0, 0)
+  const replaced = (await backUp(successor, { folder })).file
+  // 0.8.0 gave this name to the backups of every TrackerBackup.
+  const old = 'demo-20010101T000000Z.skep'
+  copyFileSync(join(folder, replaced), join(folder, old))
+  const spared = [old]
+  for (const [cluster, flags] of [
+    [successor, { name: 'backup-weekly' }],
+    [successor, { namespace: 'other' }],
+    [lost, {}],
+  ] as const)
+    spared.push((await backUp(cluster, { folder, ...flags })).file)
+  const { file } = await backUp(successor, { folder })
+  assert.deepEqual(globSync('**/*.skep', { cwd: folder }).sort(), [...spared, file].sort())
+  assert.deepEqual(
+    readdirSync(folder).filter((name) => name.startsWith('.')),
+    ['.skep-backup-running'],
+  )
+
+  await assert.rejects(restore({ folder }), new RegExp(`backups of 5 clusters or TrackerBackups.*${old}`))
+  await restore({ folder, file })
+  assert.equal((await restore({ folder: newFolder({ [old]: readFileSync(join(folder, old)) }) })).file, old)
 })
 
-function newFolder(files: Readonly<Record<string, string | Buffer>> = {}): string {
-  const folder = mkdtempSync(join(root, 'folder-'))
-  for (const [name, content] of Object.entries(files)) writeFileSync(join(folder, name), content)
-  return folder
-}
-
-/** Returns the termination message and the log. Rejects with the log if the Job fails. */
-async function runJob(
-  command: string,
-  flags: Flags,
-): Promise<{ file: string; retentionError?: string; log: string }> {
-  const { code, out, err } = await runProgram(
-    skepCommand(['operator', command, ...toFlags({ folder: newFolder(), ...flags })]),
-  )
-  assert.doesNotMatch(out + err, /1a1a1a|2b2b2b|X-Amz/)
-  if (code !== 0) throw new Error(out + err)
-  return { ...JSON.parse(out.trim().split('\n').at(-1)!), log: out }
-}
-
-function backUp({ all: [replica], keyFile }: Replicas, flags: Flags) {
-  const source = {
-    replica: replica!.address,
-    'control-port': replica!.controlPort,
-    'network-key-file': keyFile,
-  }
-  return runJob('backup-run', { cluster: 'demo', keep: 1, ...source, ...flags })
-}
-
-function restore(flags: Flags) {
-  return runJob('restore-run', {
-    'data-dir': newFolder(),
-    name: 'r0',
-    'replica-address': 'r0:5560',
-    ...flags,
-  })
-}
-
-test('retention on a volume spares foreign files and an earlier cluster of the same name', async () => {
-  const names = [2001, 2002, 2003].map((year) => `demo-${year}0101T000000Z.skep`)
-  const folder = newFolder({ [names[0]!]: 'foreign' })
-  for (const [i, cluster] of [lost, successor].entries())
-    renameSync(join(folder, (await backUp(cluster, { folder })).file), join(folder, names[i + 1]!))
-  const { file } = await backUp(successor, { folder })
-  assert.deepEqual(readdirSync(folder), [names[0], names[1], file])
-  assert.equal((await restore({ folder })).file, file)
+test('a restore from a volume names a damaged backup and the next older one', async () => {
+  const folder = newFolder()
+  const older = (await backUp(lost, { folder })).file
+  const { file } = await backUp(lost, { folder, keep: 2 })
+  truncateSync(join(folder, file), 300)
+  await assert.rejects(restore({ folder }), new RegExp(`^${file}: invalid backup.*file to ${older}$`, 'm'))
 })
 
 for (const server of S3_SERVER_NAMES)
@@ -89,11 +70,13 @@ for (const server of S3_SERVER_NAMES)
       's3-endpoint': relay.url,
       's3-secret': secret,
     })
-    const bucket = await openBucket('s3://bucket', secret, relay.url)
+    const bucket = await openBucket('s3://bucket', { secretFolder: secret, endpoint: relay.url })
     const namesIn = async (folder: string) =>
-      (await bucket.list(`${folder}/`, /[^/]$/)).map((name) => name.slice(folder.length + 1)).sort()
+      (await bucket.list(`${folder}/`, (name) => !name.endsWith('/')))
+        .map((name) => name.slice(folder.length + 1))
+        .sort()
     t.beforeEach(() => {
-      relay.breaksRequest = () => false
+      relay.breaksRequest = relay.breaksResponse = () => false
     })
 
     await t.test("retention deletes only this TrackerBackup's backups of this cluster", async () => {
@@ -110,7 +93,11 @@ for (const server of S3_SERVER_NAMES)
       assert.deepEqual(await namesIn(folder), [old, weekly, ...foreign, own(2999), file].sort())
 
       await assert.rejects(restore(flags), new RegExp(`backups of 3 clusters or TrackerBackups.*${old}`))
-      await assert.rejects(restore({ ...flags, file: own(2999) }), /invalid backup file/)
+      await put(`${folder}/${file}`, randomBytes(99))
+      await assert.rejects(
+        restore({ ...flags, file }),
+        new RegExp(`^${file}: invalid backup.*file to ${own(2999)}$`, 'm'),
+      )
       await restore({ ...flags, file: old })
     })
 
@@ -130,6 +117,14 @@ for (const server of S3_SERVER_NAMES)
       assert.ok(bytes.equals(readFileSync(`${path}.copy`)))
       for (const total of [sentBytes, relay.relayedBytes])
         assert.ok(total > 21 << 20 && total < 29 << 20, `${total} bytes`)
+    })
+
+    await t.test('an upload succeeds although the response to its completion is lost', async () => {
+      let lostCount = 0
+      relay.breaksResponse = (chunk) => chunk.includes('<CompleteMultipartUploadResult') && lostCount++ === 0
+      await bucket.upload(path, 'completed')
+      await bucket.download('completed', `${path}.copy`)
+      assert.ok(lostCount > 0 && bytes.equals(readFileSync(`${path}.copy`)))
     })
 
     await t.test('an interrupted upload leaves neither a backup nor parts', async () => {

@@ -1,50 +1,63 @@
 // Commands of the backup and restore Jobs. `backup-run` saves a cluster's swarm table to a volume or an S3
 // bucket and, once that backup is complete, deletes the oldest ones. `restore-run` populates a replica's
 // volume from a backup. Both call `skep ctl snapshot`, which implements the file format.
-//
-// Retention goes by cluster ID, because an empty cluster can replace a lost one under the same name.
+// The tracker decides whether a replica may take a backup, and @skep/runtime/backups/ which ones it replaces.
 
 import { spawn } from 'node:child_process'
-import { mkdirSync, readdirSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { randomUUID } from 'node:crypto'
+import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
-import { readBackupClusterId } from '@skep/runtime/backup-signature.ts'
+import {
+  deleteObsoleteBackupFiles,
+  listBackupFiles,
+  prepareBackupPath,
+} from '@skep/runtime/backups/directory.ts'
+import {
+  backupsNewestFirst,
+  isBackupName,
+  nextBackupName,
+  obsoleteBackups,
+  seriesFor,
+  seriesOf,
+} from '@skep/runtime/backups/series.ts'
+import { readBackupSignature } from '@skep/runtime/backups/signature.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
+import { rename, syncPath } from '@skep/runtime/platform.ts'
 import { type Bucket, openBucket } from './bucket.ts'
 import { parseFlags } from './flags.ts'
 
 const SKEP_CLI_PATH = fileURLToPath(new URL('../../skep.ts', import.meta.url))
 /** The kubelet reads the container's termination message from this file. */
 const TERMINATION_LOG_PATH = '/dev/termination-log'
-const BACKUP_FILE_EXTENSION = '.skep'
-const BACKUP_NAME_PATTERN = /-\d{8}T\d{6}Z\.skep$/
 const MAX_NAMES_IN_MESSAGE = 5
+const TEMPORARY_FILE_PREFIX = '.skep-backup-'
+/** A temporary file that has not changed for this long is from a Job that was killed. */
+const ABANDONED_AFTER_MS = 3_600_000
 /** With these flags, `--folder` holds the file only during the transfer. */
 const S3_FLAGS = {
   's3-url': { type: 'string' },
+  's3-secret': { type: 'string' },
   's3-endpoint': { type: 'string' },
-  's3-secret': { type: 'string', default: '' },
+  's3-region': { type: 'string' },
+  's3-role': { type: 'string' },
+  's3-token-file': { type: 'string' },
+  's3-encryption': { type: 'string' },
+  's3-kms-key': { type: 'string' },
 } as const
 
-/** Returns a file name that sorts by time, such as `demo-20261121T140501Z.skep`. */
-export function backupFileName(stem: string, nowMs: number): string {
-  return `${stem}-${new Date(nowMs).toISOString().slice(0, 19).replaceAll(/[-:]/g, '')}Z${BACKUP_FILE_EXTENSION}`
-}
+type StoreFlags = { readonly folder: string } & Partial<Record<keyof typeof S3_FLAGS, string>>
 
-/** Returns the names that `backupFileName` gives for `stem`, newest first. Null matches every stem. */
-export function backupsNewestFirst(names: readonly string[], stem: string | null): string[] {
-  return names
-    .filter((name) => BACKUP_NAME_PATTERN.test(name))
-    .filter((name) => stem === null || stemOf(name) === stem)
-    .sort((a, b) => (timestampSuffixOf(a) < timestampSuffixOf(b) ? 1 : -1))
-}
-
-function stemOf(name: string): string {
-  return name.replace(BACKUP_NAME_PATTERN, '')
-}
-
-function timestampSuffixOf(name: string): string {
-  return name.slice(-'20261121T140501Z.skep'.length)
+/** A volume or a folder of a bucket. */
+type BackupStore = {
+  /** Returns the names of the backups that start with `prefix`. */
+  list(prefix: string): Promise<string[]>
+  /** Stores the complete file at `path` as the backup `name`. */
+  add(path: string, name: string): Promise<void>
+  /** Returns the path at which a backup can be read. */
+  fetch(name: string): Promise<string>
+  /** Deletes the `obsoleteBackups`, and returns their names. */
+  deleteObsolete(earlier: readonly string[], series: string, keep: number): Promise<string[]>
 }
 
 export function runBackupJob(args: string[]): Promise<number> {
@@ -63,31 +76,26 @@ export function runBackupJob(args: string[]): Promise<number> {
   if (values.ca !== undefined) flags.push('--ca', values.ca)
   if (values['with-credentials']) flags.push('--with-credentials')
   return reportOutcome(async () => {
-    const bucket = await bucketOf(values)
-    const startMs = Date.now()
+    const store = await openStore(values)
     mkdirSync(folder, { recursive: true })
-    const part = join(folder, `.${backupFileName(cluster, startMs)}.part`)
-    await saveFromAnyReplica(part, values.replica, flags)
-    const bytes = statSync(part).size
-    const clusterId = await readBackupClusterId(part)
-    if (clusterId === undefined) throw new Error(`cannot read the cluster ID in ${part}`)
-    // Any number of clusters and TrackerBackups can share a folder of a bucket.
-    const stem = bucket ? `${values.namespace}.${cluster}.${clusterId}/${values.name}` : cluster
-    const file = backupFileName(stem, startMs)
-    // The backup gets its name only when it is complete.
-    if (bucket) await bucket.upload(part, file)
-    else renameSync(part, join(folder, file))
+    deleteAbandonedFiles(folder)
+    const scope = `${values.namespace}.${cluster}.`
+    const listing = store.list(scope)
+    // A backup is taken even if retention is impossible.
+    const earlier = await listing.catch(() => [])
+    const beganAtMs = Date.now()
+    const path = join(folder, TEMPORARY_FILE_PREFIX + randomUUID())
+    await saveFromAnyReplica(path, values.replica, flags)
+    const bytes = statSync(path).size
+    const clusterId = (await readBackupSignature(path))?.clusterId
+    if (clusterId === undefined) throw new Error(`cannot read the cluster ID in ${path}`)
+    const series = seriesFor(clusterId, values.name, scope)
+    const file = nextBackupName(earlier, series, beganAtMs)
+    await store.add(path, file)
     try {
-      const names = await (bucket?.list(`${dirname(stem)}/`, BACKUP_NAME_PATTERN) ??
-        backupsOfCluster(folder, clusterId))
-      // The new backup stays even if a wrong clock has given others later times.
-      const others = backupsNewestFirst(names, stem).filter((name) => name !== file)
       const keep = Math.max(1, Number(values.keep) || 1)
-      for (const name of others.slice(keep - 1)) {
-        if (bucket) await bucket.delete(name)
-        else rmSync(join(folder, name), { force: true })
+      for (const name of await store.deleteObsolete(await listing, series, keep))
         process.stdout.write(`deleted ${name}: keeping the newest ${keep}\n`)
-      }
       return { file, bytes }
     } catch (error) {
       // A failed Job would be repeated, and add more backups that it cannot delete.
@@ -107,16 +115,16 @@ async function saveFromAnyReplica(
     const { code, lastLine } = await runSkepSubcommand(args)
     if (code === OK) return
     rmSync(path, { force: true })
-    failure = lastLine
+    failure = `${host}: ${lastLine}`
   }
-  throw new Error(`backup failed on every replica: ${failure}`)
+  throw new Error(`backup failed on every replica, last on ${failure}`)
 }
 
-async function backupsOfCluster(folder: string, clusterId: string): Promise<string[]> {
-  const names: string[] = []
-  for (const name of backupsNewestFirst(readdirSync(folder), null))
-    if ((await readBackupClusterId(join(folder, name))) === clusterId) names.push(name)
-  return names
+function deleteAbandonedFiles(folder: string): void {
+  for (const name of readdirSync(folder).filter((name) => name.startsWith(TEMPORARY_FILE_PREFIX))) {
+    const found = statSync(join(folder, name), { throwIfNoEntry: false })
+    if (found && found.mtimeMs < Date.now() - ABANDONED_AFTER_MS) rmSync(join(folder, name), { force: true })
+  }
 }
 
 /** Restores a backup into a table with the capacity of `SKEP_MEMORY`, or else of the backup. */
@@ -125,20 +133,31 @@ export function runRestoreJob(args: string[]): Promise<number> {
     file: { type: 'string' },
     ...S3_FLAGS,
   })
-  const { folder, 'data-dir': dataDir, name, 'replica-address': address } = values
+  const { 'data-dir': dataDir, name, 'replica-address': address } = values
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
   if (process.env.SKEP_MEMORY) memberArgs.push('--memory', process.env.SKEP_MEMORY)
   return reportOutcome(async () => {
-    const bucket = await bucketOf(values)
-    const file =
-      values.file ?? newestBackupOf((await bucket?.list('', BACKUP_NAME_PATTERN)) ?? readdirSync(folder))
+    const store = await openStore(values)
+    const file = values.file ?? newestBackupOf(await store.list(''))
     if (file === undefined) throw new Error(`no backup found in ${values['s3-url'] ?? 'the backup volume'}`)
-    const path = join(folder, bucket ? 'download.skep' : file)
-    await bucket?.download(file, path)
+    const path = await store.fetch(file)
     const { code, lastLine } = await runSkepSubcommand(['ctl', 'snapshot', 'restore', path, ...memberArgs])
-    if (code !== OK) throw new Error(lastLine)
-    return { file }
+    if (code === OK) return { file }
+    const failure = lastLine.replace(path, () => file)
+    const isDamaged = (await runSkepSubcommand(['ctl', 'snapshot', 'check', path])).code === FAILURE
+    throw new Error(isDamaged ? `${failure} ${await describeOlderBackup(store, file)}` : failure)
   })
+}
+
+/** Names the backup before `file`. The user must choose it, because it lacks the latest revocations. */
+async function describeOlderBackup(store: BackupStore, file: string): Promise<string> {
+  const names = await store.list('').catch(() => null)
+  if (names === null) return 'The other backups cannot be listed'
+  const series = backupsNewestFirst(names, seriesOf(file))
+  const older = series[series.indexOf(file) + 1]
+  return older === undefined
+    ? 'There is no older backup'
+    : `To restore the next older backup, set spec.restoreFrom.file to ${older}`
 }
 
 /**
@@ -146,8 +165,8 @@ export function runRestoreJob(args: string[]): Promise<number> {
  * because the newest could then be empty or lack the credentials.
  */
 function newestBackupOf(names: readonly string[]): string | undefined {
-  const byStem = Map.groupBy(backupsNewestFirst(names, null), stemOf)
-  const newest = Array.from(byStem.values(), ([first]) => first)
+  const bySeries = Map.groupBy(backupsNewestFirst(names), seriesOf)
+  const newest = Array.from(bySeries.values(), ([first]) => first)
   if (newest.length > 1)
     throw new Error(
       `found backups of ${newest.length} clusters or TrackerBackups, so set spec.restoreFrom.file; their newest include ${newest.slice(0, MAX_NAMES_IN_MESSAGE).join(', ')}`,
@@ -155,12 +174,49 @@ function newestBackupOf(names: readonly string[]): string | undefined {
   return newest[0]
 }
 
-async function bucketOf(flags: {
-  's3-url'?: string
-  's3-endpoint'?: string
-  's3-secret': string
-}): Promise<Bucket | null> {
-  return flags['s3-url'] ? await openBucket(flags['s3-url'], flags['s3-secret'], flags['s3-endpoint']) : null
+async function openStore({ folder, ...flags }: StoreFlags): Promise<BackupStore> {
+  if (flags['s3-url'] === undefined) return volumeStore(folder)
+  const arn = flags['s3-role']
+  const bucket = await openBucket(flags['s3-url'], {
+    secretFolder: flags['s3-secret'],
+    endpoint: flags['s3-endpoint'],
+    region: flags['s3-region'],
+    role: arn === undefined ? undefined : { arn, tokenFile: flags['s3-token-file']! },
+    encryption: flags['s3-encryption'],
+    kmsKeyId: flags['s3-kms-key'],
+  })
+  return bucketStore(bucket, folder)
+}
+
+function volumeStore(folder: string): BackupStore {
+  return {
+    list: (prefix) => listBackupFiles(folder, prefix),
+    async add(path, name) {
+      const target = await prepareBackupPath(folder, name)
+      await rename(path, target)
+      // Sync first: a crash must not lose this backup after an older one is deleted.
+      await syncPath(dirname(target))
+    },
+    fetch: async (name) => join(folder, name),
+    deleteObsolete: (earlier, series, keep) => deleteObsoleteBackupFiles(folder, earlier, series, keep),
+  }
+}
+
+function bucketStore(bucket: Bucket, downloadFolder: string): BackupStore {
+  return {
+    list: (prefix) => bucket.list(prefix, isBackupName),
+    add: bucket.upload,
+    async fetch(name) {
+      const path = join(downloadFolder, basename(name))
+      await bucket.download(name, path)
+      return path
+    },
+    async deleteObsolete(earlier, series, keep) {
+      const names = obsoleteBackups(earlier, series, keep)
+      for (const name of names) await bucket.delete(name)
+      return names
+    },
+  }
 }
 
 /** Makes the result or the error of `job` the termination message, and returns the exit code. */
@@ -185,7 +241,16 @@ function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; las
         process.stdout.write(chunk)
       })
     child.on('error', reject)
-    child.on('close', (code) => resolve({ code: code ?? FAILURE, lastLine: text.trim().split('\n').at(-1)! }))
+    child.on('close', (code) =>
+      resolve({
+        code: code ?? FAILURE,
+        lastLine: text
+          .trim()
+          .split('\n')
+          .at(-1)!
+          .replace(/^skep: /, ''),
+      }),
+    )
   })
 }
 

@@ -230,13 +230,14 @@ test("another shard has a valid spec with shard 0's Secrets", () => {
     shards: 2,
     tls: { mode: 'required', dnsNames: ['a.example'] },
     restoreFrom: { backup: 'b' },
+    backup: { schedule: '0 3 * * *' },
   } as const
   const root = { ...trackerCluster, spec: { ...trackerCluster.spec, ...own } } as TrackerCluster
   const spec = shardSpecOf(root)
   assert.deepEqual(validateCluster(buildShardCluster(root, 1, spec) as unknown as TrackerCluster), [])
   assert.deepEqual(
-    [spec.networkKey?.secretName, spec.tls?.secretName, spec.shards, spec.restoreFrom],
-    ['t-network-key', 't-tls', undefined, undefined],
+    [spec.networkKey?.secretName, spec.tls?.secretName, spec.shards, spec.restoreFrom, spec.backup],
+    ['t-network-key', 't-tls', undefined, undefined, undefined],
   )
 })
 

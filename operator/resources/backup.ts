@@ -1,13 +1,13 @@
 // Builds the objects for a TrackerBackup: a claim for the files (unless the spec names a claim or a bucket),
 // and a Job or, with a schedule, a CronJob. The claim has no owner reference, so backups outlive both the
-// cluster and the TrackerBackup.
+// cluster and the TrackerBackup. Also builds the TrackerBackup for a cluster's `spec.backup`.
 
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
-import { BACKUP_NAME_LABEL, ownerReferencesTo, standardLabels } from '../api/labels.ts'
+import { BACKUP_NAME_LABEL, ownedObjectMetadata, ownerReferencesTo, standardLabels } from '../api/labels.ts'
 import { CONTROL_API_PORT, headlessServiceName, replicaPodName } from '../api/names.ts'
 import { applyDefaults } from '../api/schema.ts'
-import { BACKUP_SPEC_SCHEMA, type TrackerBackup } from '../api/types.ts'
+import { BACKUP_SPEC_SCHEMA, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
 import { SERVER_CERTIFICATE_PATH, serverCertificateOnlyVolume } from './certificates.ts'
 import { NETWORK_KEY_MOUNT_PATH } from './config.ts'
 import { type BackupLocation, backupLocationArgsOf, backupVolumesOf, buildJobPodSpec } from './jobs.ts'
@@ -18,6 +18,21 @@ import { buildVolumeClaim } from './statefulset.ts'
 export const BACKUP_JOB_DEADLINE_SECONDS = 3600
 /** A scheduled backup that cannot start within this time is skipped. */
 export const BACKUP_START_DEADLINE_SECONDS = 600
+
+/**
+ * Returns the TrackerBackup for `spec.backup`, or null without that field. The chart does not create it,
+ * because Helm 4 would then wait for its `Ready` condition, which takes until the next backup has succeeded.
+ */
+export function buildClusterBackup(cluster: TrackerCluster): KubeObject | null {
+  const { apiVersion, metadata, spec } = cluster
+  if (spec.backup === undefined) return null
+  return {
+    apiVersion,
+    kind: 'TrackerBackup',
+    metadata: ownedObjectMetadata(cluster, metadata.name, 'backup'),
+    spec: { clusterName: metadata.name, ...spec.backup },
+  }
+}
 
 export function backupLocationOf({ metadata, spec }: TrackerBackup): BackupLocation {
   return spec.s3 ? { s3: spec.s3 } : { claimName: spec.storage?.claimName ?? `${metadata.name}-backup` }
@@ -43,7 +58,7 @@ export function buildBackupVolumeClaim(backup: TrackerBackup): KubeObject | null
   return buildVolumeClaim(backup.spec.clusterName, metadata, storage)
 }
 
-/** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a snapshot. */
+/** Returns the backup Job or CronJob. It tries the `size` replicas in turn until one returns a backup. */
 export function buildBackupJobOrCronJob(
   backup: TrackerBackup,
   s: SpecWithDefaults,
@@ -101,7 +116,10 @@ function backupArgsOf(backup: TrackerBackup, s: SpecWithDefaults, size: number):
     'operator',
     'backup-run',
     ...backupLocationArgsOf(backupLocationOf(backup)),
-    ...(backup.spec.s3 ? ['--namespace', namespace, '--name', name] : []),
+    '--namespace',
+    namespace,
+    '--name',
+    name,
     '--keep',
     String(keep),
     '--cluster',

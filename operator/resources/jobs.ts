@@ -19,6 +19,9 @@ import { containerSecurityContextOf, imageReferenceOf, SKEP_COMMAND, sharedPodFi
 /** Mount path of the backup volume. */
 const BACKUP_MOUNT_PATH = '/backup'
 const S3_SECRET_MOUNT_PATH = '/etc/skep-s3'
+const S3_TOKEN_MOUNT_PATH = '/var/run/skep-s3'
+/** The audience is fixed, so that no spec can have a token for the Kubernetes API sent to its endpoint. */
+const S3_TOKEN = { path: 'token', audience: 'sts.amazonaws.com', expirationSeconds: 3600 }
 /** Time limit for a Job. */
 const JOB_DEADLINE_SECONDS = 1800
 const MAX_JOB_ATTEMPTS = 3
@@ -125,25 +128,40 @@ export function buildJobPodSpec(
 }
 
 export function backupLocationArgsOf({ s3 }: BackupLocation): string[] {
-  return [
-    '--folder',
-    BACKUP_MOUNT_PATH,
-    ...(s3 ? ['--s3-url', s3.url, '--s3-secret', S3_SECRET_MOUNT_PATH] : []),
-    ...(s3?.endpoint ? ['--s3-endpoint', s3.endpoint] : []),
-  ]
+  const flags = {
+    folder: BACKUP_MOUNT_PATH,
+    's3-url': s3?.url,
+    's3-secret': s3?.credentialsSecretName && S3_SECRET_MOUNT_PATH,
+    's3-endpoint': s3?.endpoint,
+    's3-region': s3?.region,
+    's3-role': s3?.roleARN,
+    's3-token-file': s3?.roleARN && `${S3_TOKEN_MOUNT_PATH}/${S3_TOKEN.path}`,
+    's3-encryption': s3?.serverSideEncryption,
+    's3-kms-key': s3?.kmsKeyID,
+  }
+  return Object.entries(flags).flatMap(([name, value]) => (value ? [`--${name}`, value] : []))
 }
 
 export function backupVolumesOf({ claimName, s3 }: BackupLocation): VolumeAndMount[] {
   if (s3 === undefined) return [claimVolume('backup', claimName!, BACKUP_MOUNT_PATH)]
-  // The Job reports a missing Secret. Without `optional`, its pod would wait until the deadline.
-  const secret = { secretName: s3.credentialsSecretName, defaultMode: 0o440, optional: true }
-  return [
+  const volumes: VolumeAndMount[] = [
     { volume: { name: 'backup', emptyDir: {} }, mount: { name: 'backup', mountPath: BACKUP_MOUNT_PATH } },
-    {
-      volume: { name: 's3', secret },
-      mount: { name: 's3', mountPath: S3_SECRET_MOUNT_PATH, readOnly: true },
-    },
   ]
+  if (s3.credentialsSecretName !== undefined)
+    volumes.push({
+      // The Job reports a missing Secret. Without `optional`, its pod would wait until the deadline.
+      volume: {
+        name: 's3',
+        secret: { secretName: s3.credentialsSecretName, defaultMode: 0o440, optional: true },
+      },
+      mount: { name: 's3', mountPath: S3_SECRET_MOUNT_PATH, readOnly: true },
+    })
+  if (s3.roleARN !== undefined)
+    volumes.push({
+      volume: { name: 's3-token', projected: { sources: [{ serviceAccountToken: S3_TOKEN }] } },
+      mount: { name: 's3-token', mountPath: S3_TOKEN_MOUNT_PATH, readOnly: true },
+    })
+  return volumes
 }
 
 function claimVolume(name: string, claimName: string, mountPath: string): VolumeAndMount {

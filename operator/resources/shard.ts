@@ -27,7 +27,7 @@ const INHERITED_ANNOTATIONS: readonly string[] = [
 /** Returns the spec of the other shards: that of shard 0, with its Secrets and without its own addresses. */
 export function shardSpecOf({ metadata, spec }: TrackerCluster): TrackerClusterSpec {
   const s = withSpecDefaults(spec)
-  const { shards: _shards, restoreFrom: _restoreFrom, ...inherited } = spec
+  const { shards: _shards, restoreFrom: _restoreFrom, backup: _backup, ...inherited } = spec
   const secretName = requiredCertificate(metadata.name, s)?.secretName
   return {
     ...inherited,

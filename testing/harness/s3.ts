@@ -18,6 +18,8 @@ export const S3_SERVER_NAMES = (process.env.S3_SERVERS ?? 'SeaweedFS,rclone').sp
 /** Garage accepts only keys of this form. */
 export const ACCESS_KEY = { accessKeyId: `GK${'1a'.repeat(12)}`, secretAccessKey: '2b'.repeat(32) }
 export const REGION = 'test-1'
+/** The key with which MinIO can encrypt objects. */
+export const KMS_KEY_ID = 'test-key'
 export const s3 = new AwsClient({ ...ACCESS_KEY, service: 's3', region: REGION, retries: 0 })
 
 /** The command of each server for a folder and a port. */
@@ -45,7 +47,8 @@ export const SERVERS: Record<string, (folder: string, port: number) => Promise<s
       `MINIO_ROOT_USER=${ACCESS_KEY.accessKeyId}`,
       `MINIO_ROOT_PASSWORD=${ACCESS_KEY.secretAccessKey}`,
     ]
-    const env = [...user, `MINIO_SITE_REGION=${REGION}`, 'MINIO_BROWSER=off', 'MINIO_UPDATE=off']
+    const kms = `MINIO_KMS_SECRET_KEY=${KMS_KEY_ID}:${Buffer.alloc(32).toBase64()}`
+    const env = [...user, kms, `MINIO_SITE_REGION=${REGION}`, 'MINIO_BROWSER=off', 'MINIO_UPDATE=off']
     const flags = [`--address=127.0.0.1:${port}`, `--certs-dir=${folder}/certs`]
     return ['env', ...env, minio, 'server', ...flags, `${folder}/root`]
   },
@@ -62,10 +65,10 @@ export const SERVERS: Record<string, (folder: string, port: number) => Promise<s
 }
 
 /** Starts a server with the bucket `bucket`, which has the object `other`. */
-export async function startS3Server(t: TestContext, name: string) {
+export async function startS3Server(t: TestContext, name: string, variables: readonly string[] = []) {
   const [folder, port] = [mkdtempSync(join(tmpdir(), 'skep-s3-')), await freePort()]
   const command = await SERVERS[name]!(folder, port)
-  const program = startProgram(command, { log: join(folder, 'log') })
+  const program = startProgram(['env', ...variables, ...command], { log: join(folder, 'log') })
   t.after(async () => {
     program.kill('SIGKILL')
     await program.exited
@@ -87,7 +90,7 @@ export async function startS3Server(t: TestContext, name: string) {
   const succeeds = (promise: Promise<void>) => promise.then(() => true).catch(() => false)
   await program.until('the bucket exists', 120_000, () => succeeds(put('')))
   await program.until('objects can be stored', 120_000, () => succeeds(put('other', randomBytes(9))))
-  return { port, send, put }
+  return { port, send, put, program }
 }
 
 /** Gives a new Garage server its storage and the access key. `garage` is its command without `server`. */
@@ -111,6 +114,8 @@ export async function startRelay(t: TestContext, port: number) {
     breakAfterBytes: Infinity,
     /** Is called with each chunk of a request. True breaks the connection instead of relaying the chunk. */
     breaksRequest: (_chunk: Buffer): boolean => false,
+    /** Like `breaksRequest`, for each chunk of a response. */
+    breaksResponse: (_chunk: Buffer): boolean => false,
     onBreak: async (): Promise<void> => {},
   }
   const server = createServer((socket) => {
@@ -124,6 +129,7 @@ export async function startRelay(t: TestContext, port: number) {
       relay.breaksRequest(chunk) ? socket.destroy() : upstream.write(chunk),
     )
     upstream.on('data', (chunk: Buffer) => {
+      if (relay.breaksResponse(chunk)) return void socket.destroy()
       relay.relayedBytes += chunk.length
       if ((relay.breakAfterBytes -= chunk.length) > 0) return void socket.write(chunk)
       relay.breakAfterBytes = Infinity

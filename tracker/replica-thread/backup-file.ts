@@ -7,7 +7,11 @@ import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { open, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { BACKUP_FORMAT_VERSION, BACKUP_MAGIC } from '@skep/runtime/backup-signature.ts'
+import {
+  BACKUP_FORMAT_VERSION,
+  BACKUP_MAGIC,
+  MAX_BACKUP_FRAME_BYTES,
+} from '@skep/runtime/backups/signature.ts'
 import { rename, syncPath } from '@skep/runtime/platform.ts'
 import * as v from 'valibot'
 import {
@@ -21,8 +25,9 @@ import { int32 } from '../swarm/records/fields.ts'
 import { defineRecord, toBytes, toWords, wordsAfter } from '../swarm/records/record.ts'
 import { RestoreChunkValidator } from '../swarm/snapshot/restore-chunks.ts'
 
+/** Ends the name of a file while `writeBackup` writes it. */
+export const PARTIAL_FILE_SUFFIX = '.part'
 const SHA256_DIGEST_BYTES = 32
-const MAX_FRAME_BYTES = 1024 * 1024
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
 /** The start of a chunk. `kind` is a position in RECORD_KINDS. */
 const CHUNK_HEADER = defineRecord({ kind: int32 })
@@ -37,11 +42,18 @@ export class BackupDamaged extends Error {
   }
 }
 
-/** Returns a message if the backup lacks the torrents of some shards, or else null. */
-export function describeMissingShards({ missingShards }: BackupHeader): string | null {
-  return missingShards.length === 0
-    ? null
-    : `the backup lacks the torrents of shard ${missingShards.join(' and shard ')}; skep ctl snapshot merge combines the backups of all shards`
+/** Returns a warning for each kind of data that the backup lacks or may lack. */
+export function backupWarningsOf({ missingShards, isForced }: BackupHeader): string[] {
+  const warnings: string[] = []
+  if (missingShards.length > 0)
+    warnings.push(
+      `the backup lacks the torrents of shard ${missingShards.join(' and shard ')}; skep ctl snapshot merge combines the backups of all shards`,
+    )
+  if (isForced)
+    warnings.push(
+      'the backup was forced, so it may lack acknowledged changes, such as new passkeys and revocations',
+    )
+  return warnings
 }
 
 /** Yields a backup file in pieces: one for each chunk, and an empty one for each null. */
@@ -67,7 +79,7 @@ export async function* encodeBackup(
 
 /** Writes a backup to `path` atomically and durably. Returns the file's size. */
 export async function writeBackup(path: string, pieces: AsyncIterable<Uint8Array>): Promise<number> {
-  const part = `${path}.part`
+  const part = path + PARTIAL_FILE_SUFFIX
   const file = await open(part, 'w', 0o600)
   let bytes = 0
   try {
@@ -137,7 +149,7 @@ async function* decodeChunks(frames: AsyncIterable<Buffer>): AsyncGenerator<Back
 async function* readFrames(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
   const sha = createHash('sha256')
   const source = pieces[Symbol.asyncIterator]()
-  const taken = Buffer.alloc(MAX_FRAME_BYTES)
+  const taken = Buffer.alloc(MAX_BACKUP_FRAME_BYTES)
   let rest: Uint8Array = Buffer.alloc(0)
   /** Returns false at the end of the file. */
   const hasMore = async (): Promise<boolean> => {
@@ -170,7 +182,8 @@ async function* readFrames(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Bu
         'restore it with a release that reads it',
       )
     for (let bytes = await takeNumber(); bytes > 0; bytes = await takeNumber()) {
-      if (bytes > MAX_FRAME_BYTES) throw new BackupDamaged(`a chunk has an invalid length of ${bytes} bytes`)
+      if (bytes > MAX_BACKUP_FRAME_BYTES)
+        throw new BackupDamaged(`a chunk has an invalid length of ${bytes} bytes`)
       yield await take(bytes)
     }
     if (

@@ -1,16 +1,20 @@
 // Streams backup files to the main thread, which pulls pieces at the client's pace. Each piece is read from
 // the live table between log entries. The number of concurrent backups is limited, and idle ones are
 // abandoned.
+//
+// Every backup starts here, and only while the replica serves. Its lease proves that the table has all
+// changes that were acknowledged a lease ago. Any other replica may lack new passkeys, or still have revoked
+// ones.
 
 import { randomUUID } from 'node:crypto'
 import { backupHeaderOf, exportBackup } from '../swarm/backup/export.ts'
 import type { SwarmMachine } from '../swarm/machine/machine.ts'
 import { ALL_SLOTS } from '../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
-import { monotonicMs } from '../threads/state.ts'
 import { encodeBackup } from './backup-file.ts'
 import type { ReplicaComponents } from './components.ts'
-import type { StartedBackup } from './messages.ts'
+import type { BackupRequest, StartedBackup } from './messages.ts'
+import { isServing, isServingOrWaiting } from './status.ts'
 
 /** Maximum number of concurrent backups. Each one holds a copy of the configuration. */
 const MAX_CONCURRENT_BACKUPS = 2
@@ -19,6 +23,7 @@ const BACKUP_IDLE_TIMEOUT_MS = 60_000
 
 type OpenBackup = {
   readonly fileChunks: AsyncGenerator<Uint8Array>
+  readonly isForced: boolean
   lastReadAtMs: number
 }
 
@@ -30,9 +35,14 @@ export class BackupStreams {
     this.components = parts
   }
 
-  /** Starts a backup. Throws if there is no data or too many backups are running. */
-  startBackup(includeCredentials: boolean): StartedBackup {
-    this.closeIdleBackups()
+  /**
+   * Starts a backup. Returns null if the replica is not serving, unless the backup is forced. Throws if there
+   * is no data or too many backups are running.
+   */
+  startBackup({ includeCredentials = false, force: isForced = false }: BackupRequest): StartedBackup | null {
+    const nowMs = this.components.clock.now()
+    if (!isForced && !this.hasCurrentTable(nowMs)) return null
+    this.closeIdleBackups(nowMs)
     if (this.openBackups.size >= MAX_CONCURRENT_BACKUPS)
       throw new Error(
         `the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`,
@@ -41,17 +51,21 @@ export class BackupStreams {
     if (swarmMachine.generation === null || swarmTable.clusterId === '')
       throw new Error('there is no data to back up yet')
     const header = backupHeaderOf(swarmTable, member.replica.appliedIndex, includeCredentials)
-    const fileChunks = encodeBackup(header, readLiveTable(swarmMachine, includeCredentials))
+    const fileChunks = encodeBackup({ ...header, isForced }, readLiveTable(swarmMachine, includeCredentials))
     const id = randomUUID()
-    this.openBackups.set(id, { fileChunks, lastReadAtMs: monotonicMs() })
+    this.openBackups.set(id, { fileChunks, isForced, lastReadAtMs: nowMs })
     return { id, totalBytes: swarmTable.bytesInUse }
   }
 
-  /** Returns the next chunk, or null at the end. */
+  /** Returns the next chunk, or null at the end. Rejects if the replica has stopped serving. */
   async readNextChunk(id: string): Promise<Uint8Array | null> {
     const backup = this.openBackups.get(id)
     if (backup === undefined) throw new Error('the backup was canceled because the client stopped reading it')
-    backup.lastReadAtMs = monotonicMs()
+    const nowMs = this.components.clock.now()
+    backup.lastReadAtMs = nowMs
+    // An election is tolerated, so that it does not waste a long download.
+    if (!backup.isForced && !this.hasCurrentTable(nowMs) && !isServingOrWaiting(this.components, nowMs))
+      throw new Error('the replica stopped serving during the backup; try again at a replica that is serving')
     const { done, value } = await backup.fileChunks.next()
     if (done !== true) return value
     this.endBackup(id)
@@ -62,10 +76,13 @@ export class BackupStreams {
     this.openBackups.delete(id)
   }
 
-  /** Ends backups that have been idle for too long. */
-  closeIdleBackups(): void {
+  private hasCurrentTable(nowMs: number): boolean {
+    return isServing(this.components, nowMs)
+  }
+
+  private closeIdleBackups(nowMs: number): void {
     for (const [id, { lastReadAtMs }] of this.openBackups)
-      if (monotonicMs() - lastReadAtMs > BACKUP_IDLE_TIMEOUT_MS) this.endBackup(id)
+      if (nowMs - lastReadAtMs > BACKUP_IDLE_TIMEOUT_MS) this.endBackup(id)
   }
 }
 

@@ -9,7 +9,7 @@ import { recordAuditEvent } from './audit.ts'
 import type { BackupStreams } from './backup.ts'
 import type { ReplicaComponents } from './components.ts'
 import { startOrCancelDrain } from './drain.ts'
-import type { InjectedReplicaFault, ReplicaCommand } from './messages.ts'
+import type { BackupRequest, InjectedReplicaFault, ReplicaCommand } from './messages.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
 import { collectReplicaStatus, isServingOrWaiting, type MainLoopState } from './status.ts'
 import type { MemberReport } from './status-report.ts'
@@ -90,7 +90,8 @@ export function createCommands(
       components.statusReports.fault = fault
       components.statusReports.send(components.clock.now(), true)
     },
-    startBackup: (includeCredentials: boolean) => backups.startBackup(includeCredentials),
+    // Async, so that an error becomes the response and does not end the thread.
+    startBackup: async (request: BackupRequest) => backups.startBackup(request),
     readBackupChunk: (id: string) => backups.readNextChunk(id),
     endBackup: (id: string) => backups.endBackup(id),
   }

@@ -21,6 +21,7 @@ import { keepInHugePages } from '../threads/huge-pages.ts'
 import { SharedReplicaState } from '../threads/state.ts'
 import type { ReplicaCommands } from './commands.ts'
 import type {
+  BackupRequest,
   InjectedReplicaFault,
   ReplicaCommand,
   ReplicaFailureKind,
@@ -209,11 +210,24 @@ function createCommandMethods(send: Send, control: SharedReplicaState) {
       control.unblockReplicaThread()
       return remote('injectLocalFault')(fault)
     },
-    /** Streams a backup file in pieces, without secrets other than the requested credentials. */
-    async startBackup(includeCredentials = false) {
-      const { id, totalBytes } = await remote('startBackup')(includeCredentials)
-      return { totalBytes, chunks: pullBackupChunks(remote, id) }
+    /**
+     * Streams a backup file in pieces, without secrets other than the requested credentials. Rejects with
+     * `ReplicaNotServing` unless the backup is forced.
+     */
+    async startBackup(request: BackupRequest = {}) {
+      const started = await remote('startBackup')(request)
+      if (started === null) throw new ReplicaNotServing()
+      return { totalBytes: started.totalBytes, chunks: pullBackupChunks(remote, started.id) }
     },
+  }
+}
+
+export class ReplicaNotServing extends Error {
+  override readonly name = 'ReplicaNotServing'
+  constructor() {
+    super(
+      'cannot take a backup: this replica is not serving, so it may lack acknowledged changes; use another replica, or --force if none can serve',
+    )
   }
 }
 

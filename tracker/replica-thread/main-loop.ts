@@ -52,7 +52,7 @@ export class MainLoop implements MainLoopState {
   readonly components: ReplicaComponents
   private readonly sleeper: Sleeper
   readonly loopStats = { totalSyncMs: 0 }
-  private readonly backups: BackupStreams
+  readonly backups: BackupStreams
   private readonly shutdown: ReplicaShutdown
   private readonly shardRoutes: ShardRoutes
   shardController: ReturnType<typeof createShardController> = null

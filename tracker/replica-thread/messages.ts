@@ -82,6 +82,12 @@ export type ReplicaFailureKind =
   | 'panic'
   | 'bug'
 
+export type BackupRequest = {
+  readonly includeCredentials?: boolean
+  /** Takes the backup even if the replica is not serving, and marks it as forced. */
+  readonly force?: boolean
+}
+
 /** A started backup, whose chunks are fetched by `id`. */
 export type StartedBackup = {
   readonly id: string

@@ -19,7 +19,7 @@ import { type BackupHeader, RECORD_WORDS } from '../swarm/backup/records.ts'
 import { toWords } from '../swarm/records/record.ts'
 import { takeSnapshot } from '../swarm/snapshot/snapshot.ts'
 import { beginAllowListGrace } from '../swarm/table/allow-list-grace.ts'
-import { describeMissingShards, openBackupFile, verifyBackupFile } from './backup-file.ts'
+import { backupWarningsOf, openBackupFile, verifyBackupFile } from './backup-file.ts'
 import type { ReplicaOptions } from './messages.ts'
 
 /** A merged backup may need more capacity than its header says. It is doubled up to this factor. */
@@ -74,8 +74,7 @@ export async function loadBackupFile(
       const { chunks } = await openBackupFile(path)
       const lostPeers = await importBackup(cluster.table, header, chunks, omitted)
       if (lostPeers === null) continue
-      const missing = describeMissingShards(header)
-      if (missing !== null) warn(missing)
+      for (const warning of backupWarningsOf(header)) warn(warning)
       if (omitted.includes('peers'))
         warn(
           `${memoryOptionOf(bytes)} is too small for the whole backup, so its ${formatCount(header.peers, 'peer')} were left out; they return with their next announce, so add shards or raise --memory to make room`,

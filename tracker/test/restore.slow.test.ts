@@ -2,7 +2,7 @@
 // and a leader that is killed before the restore is activated.
 
 import assert from 'node:assert/strict'
-import { copyFileSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { copyFileSync, globSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as wait } from 'node:timers/promises'
@@ -105,8 +105,8 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   before.child.kill('SIGTERM')
   await before.ended
   const from = await startServingTracker(t, join(dir, 'from'), `--backup-dir=${backups}`)
-  while (!readdirSync(backups).some((name) => /^\d{8}T\d{6}Z-r0.skep$/.test(name))) await wait(20)
-  const file = join(backups, readdirSync(backups)[0]!)
+  while (globSync('*/r0-*Z.skep', { cwd: backups }).length === 0) await wait(20)
+  const file = globSync(join(backups, '*/*.skep'))[0]!
   while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
 
   const to = await startServingTracker(t, data, `--restore-from=${file}`)

@@ -857,6 +857,108 @@ spec:
                   maximum: 86400
                   format: int32
                   default: 300
+                backup:
+                  description: Scheduled backups. The operator copies these fields to a TrackerBackup with the cluster's name.
+                  type: object
+                  required:
+                    - schedule
+                  properties:
+                    schedule:
+                      description: Backup schedule in cron format, in UTC.
+                      type: string
+                      minLength: 9
+                      maxLength: 100
+                    suspend:
+                      description: Suspends new backups. Defaults to false.
+                      type: boolean
+                      default: false
+                    keep:
+                      description: Number of backup files to keep, from 1 to 1000. Older files are deleted after a successful
+                        backup. Defaults to 7.
+                      type: integer
+                      minimum: 1
+                      maximum: 1000
+                      format: int32
+                      default: 7
+                    withCredentials:
+                      description: Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict
+                        access to the backups if you enable this. Defaults to false.
+                      type: boolean
+                      default: false
+                    storage:
+                      description: Volume that stores the backup files, unless s3 is set.
+                      type: object
+                      properties:
+                        claimName:
+                          description: Name of an existing PersistentVolumeClaim. If unset, the operator creates the claim
+                            <name>-backup.
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                          maxLength: 253
+                        size:
+                          description: Size of the claim that the operator creates. Defaults to 10Gi.
+                          type: string
+                          pattern: ^[0-9]+(\.[0-9]+)?(Ki|Mi|Gi|Ti|k|M|G|T)?$
+                          maxLength: 32
+                          default: 10Gi
+                        className:
+                          description: StorageClass of the PersistentVolumeClaim that the operator creates. Defaults to the default
+                            StorageClass.
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                          maxLength: 253
+                      default:
+                        size: 10Gi
+                    s3:
+                      description: S3 folder that stores the backup files.
+                      type: object
+                      required:
+                        - url
+                      properties:
+                        url:
+                          description: s3://BUCKET or s3://BUCKET/FOLDER.
+                          type: string
+                          pattern: ^s3://[a-z0-9][a-z0-9._-]+(/\.*[^/.][^/]*)*/?$
+                          maxLength: 512
+                        endpoint:
+                          description: URL of the S3 server. Defaults to Amazon S3.
+                          type: string
+                          minLength: 1
+                          maxLength: 512
+                          pattern: ^https?://[^\s?#@]+$
+                        credentialsSecretName:
+                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt, HTTPS_PROXY
+                            and NO_PROXY.
+                          type: string
+                          pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
+                          maxLength: 253
+                        region:
+                          description: Defaults to the Secret's AWS_REGION, or us-east-1.
+                          type: string
+                          pattern: ^[\w-]+$
+                          maxLength: 63
+                        roleARN:
+                          description: Role to assume with a service account token, instead of an access key.
+                          type: string
+                          pattern: ^arn:\S+$
+                          maxLength: 2048
+                        serverSideEncryption:
+                          description: Encryption to request for uploads.
+                          type: string
+                          enum:
+                            - AES256
+                            - aws:kms
+                            - aws:kms:dsse
+                        kmsKeyID:
+                          description: Key for that encryption.
+                          type: string
+                          pattern: ^[!-~]+$
+                          maxLength: 2048
+                      x-kubernetes-validations:
+                        - rule: has(self.credentialsSecretName) || has(self.roleARN)
+                          message: s3 requires credentialsSecretName or roleARN
+                        - rule: "!has(self.kmsKeyID) || (has(self.serverSideEncryption) && self.serverSideEncryption != 'AES256')"
+                          message: s3.kmsKeyID requires serverSideEncryption aws:kms or aws:kms:dsse
                 restoreFrom:
                   description: Backup to initialize a new cluster from. Used only at bootstrap and immutable afterwards.
                   type: object
@@ -877,7 +979,6 @@ spec:
                       type: object
                       required:
                         - url
-                        - credentialsSecretName
                       properties:
                         url:
                           description: s3://BUCKET or s3://BUCKET/FOLDER.
@@ -891,10 +992,38 @@ spec:
                           maxLength: 512
                           pattern: ^https?://[^\s?#@]+$
                         credentialsSecretName:
-                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.
+                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt, HTTPS_PROXY
+                            and NO_PROXY.
                           type: string
                           pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                           maxLength: 253
+                        region:
+                          description: Defaults to the Secret's AWS_REGION, or us-east-1.
+                          type: string
+                          pattern: ^[\w-]+$
+                          maxLength: 63
+                        roleARN:
+                          description: Role to assume with a service account token, instead of an access key.
+                          type: string
+                          pattern: ^arn:\S+$
+                          maxLength: 2048
+                        serverSideEncryption:
+                          description: Encryption to request for uploads.
+                          type: string
+                          enum:
+                            - AES256
+                            - aws:kms
+                            - aws:kms:dsse
+                        kmsKeyID:
+                          description: Key for that encryption.
+                          type: string
+                          pattern: ^[!-~]+$
+                          maxLength: 2048
+                      x-kubernetes-validations:
+                        - rule: has(self.credentialsSecretName) || has(self.roleARN)
+                          message: s3 requires credentialsSecretName or roleARN
+                        - rule: "!has(self.kmsKeyID) || (has(self.serverSideEncryption) && self.serverSideEncryption != 'AES256')"
+                          message: s3.kmsKeyID requires serverSideEncryption aws:kms or aws:kms:dsse
                     file:
                       description: Path of the backup file within the volume or the S3 folder. Defaults to the newest file.
                       type: string
@@ -1319,3 +1448,6 @@ spec:
                 oldSelf.spec.restoreFrom))"
               message: spec.restoreFrom is immutable after the cluster has bootstrapped
               fieldPath: .spec.restoreFrom
+            - rule: "!has(self.spec.backup) || self.metadata.name.size() <= 45"
+              message: "spec.backup requires a name of at most 45 characters: create a TrackerBackup instead"
+              fieldPath: .spec.backup

@@ -124,7 +124,6 @@ spec:
                   type: object
                   required:
                     - url
-                    - credentialsSecretName
                   properties:
                     url:
                       description: s3://BUCKET or s3://BUCKET/FOLDER.
@@ -138,10 +137,38 @@ spec:
                       maxLength: 512
                       pattern: ^https?://[^\s?#@]+$
                     credentialsSecretName:
-                      description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.
+                      description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt, HTTPS_PROXY
+                        and NO_PROXY.
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
+                    region:
+                      description: Defaults to the Secret's AWS_REGION, or us-east-1.
+                      type: string
+                      pattern: ^[\w-]+$
+                      maxLength: 63
+                    roleARN:
+                      description: Role to assume with a service account token, instead of an access key.
+                      type: string
+                      pattern: ^arn:\S+$
+                      maxLength: 2048
+                    serverSideEncryption:
+                      description: Encryption to request for uploads.
+                      type: string
+                      enum:
+                        - AES256
+                        - aws:kms
+                        - aws:kms:dsse
+                    kmsKeyID:
+                      description: Key for that encryption.
+                      type: string
+                      pattern: ^[!-~]+$
+                      maxLength: 2048
+                  x-kubernetes-validations:
+                    - rule: has(self.credentialsSecretName) || has(self.roleARN)
+                      message: s3 requires credentialsSecretName or roleARN
+                    - rule: "!has(self.kmsKeyID) || (has(self.serverSideEncryption) && self.serverSideEncryption != 'AES256')"
+                      message: s3.kmsKeyID requires serverSideEncryption aws:kms or aws:kms:dsse
             status:
               description: Results of the most recent backups.
               type: object
@@ -169,7 +196,6 @@ spec:
                       type: object
                       required:
                         - url
-                        - credentialsSecretName
                       properties:
                         url:
                           description: s3://BUCKET or s3://BUCKET/FOLDER.
@@ -183,10 +209,38 @@ spec:
                           maxLength: 512
                           pattern: ^https?://[^\s?#@]+$
                         credentialsSecretName:
-                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt.
+                          description: A Secret in the same namespace with the usual AWS_ variables, and optionally ca.crt, HTTPS_PROXY
+                            and NO_PROXY.
                           type: string
                           pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                           maxLength: 253
+                        region:
+                          description: Defaults to the Secret's AWS_REGION, or us-east-1.
+                          type: string
+                          pattern: ^[\w-]+$
+                          maxLength: 63
+                        roleARN:
+                          description: Role to assume with a service account token, instead of an access key.
+                          type: string
+                          pattern: ^arn:\S+$
+                          maxLength: 2048
+                        serverSideEncryption:
+                          description: Encryption to request for uploads.
+                          type: string
+                          enum:
+                            - AES256
+                            - aws:kms
+                            - aws:kms:dsse
+                        kmsKeyID:
+                          description: Key for that encryption.
+                          type: string
+                          pattern: ^[!-~]+$
+                          maxLength: 2048
+                      x-kubernetes-validations:
+                        - rule: has(self.credentialsSecretName) || has(self.roleARN)
+                          message: s3 requires credentialsSecretName or roleARN
+                        - rule: "!has(self.kmsKeyID) || (has(self.serverSideEncryption) && self.serverSideEncryption != 'AES256')"
+                          message: s3.kmsKeyID requires serverSideEncryption aws:kms or aws:kms:dsse
                 lastBytes:
                   description: Size of the last successful backup, in bytes.
                   type: integer

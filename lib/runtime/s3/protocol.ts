@@ -4,7 +4,7 @@
 import { parseXml, XmlElement } from '@rgrove/parse-xml'
 import { AwsV4Signer } from 'aws4fetch'
 
-const DEFAULT_REGION = 'us-east-1'
+export const DEFAULT_REGION = 'us-east-1'
 
 type TextResponse = Pick<Response, 'text'>
 type AccessKey = { accessKeyId: string; secretAccessKey: string; sessionToken?: string | undefined }
@@ -80,6 +80,6 @@ export function textOf(element: XmlElement, name: string): string {
   return childrenOf(element, name)[0]?.text ?? ''
 }
 
-function childrenOf({ children }: XmlElement, name: string): XmlElement[] {
+export function childrenOf({ children }: XmlElement, name: string): XmlElement[] {
   return children.filter((child): child is XmlElement => child instanceof XmlElement && child.name === name)
 }

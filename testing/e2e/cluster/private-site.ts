@@ -255,7 +255,7 @@ async function runUnderFaults(cluster: Replicas, random: Random, minutes: number
 async function restoreScheduledBackup(cluster: Replicas, folder: string): Promise<string> {
   const backups = join(folder, 'backups')
   const newest = () =>
-    readdirSync(backups)
+    readdirSync(backups, { recursive: true, encoding: 'utf8' })
       .filter((name) => name.endsWith('.skep'))
       .sort()
       .at(-1)

@@ -18,6 +18,7 @@ import {
 import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
+import type { BackupRequest } from '../../replica-thread/messages.ts'
 import type { ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
 import type { CountSwarms } from '../../shard/api/affected-swarms.ts'
@@ -155,8 +156,8 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
       (found) => requireMember().shardAccounting.withTotals(found),
     ),
     snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().replica.takeSnapshot()) }),
-    saveSnapshot: ({ includeCredentials }, { values }) =>
-      backupMessages(requireMember(), includeCredentials, values.get(CALLER_CONTEXT_KEY).caller),
+    saveSnapshot: ({ includeCredentials, force }, { values }) =>
+      backupMessages(requireMember(), { includeCredentials, force }, values.get(CALLER_CONTEXT_KEY).caller),
     async restoreSwarms(requests) {
       const { stateEditor, replica: handle } = requireMember()
       const freeBytes = (await replica.status()).disk?.freeBytes
@@ -178,16 +179,16 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
  */
 async function* backupMessages(
   member: JoinedReplicaOperations,
-  includeCredentials: boolean,
+  request: BackupRequest,
   { name, role }: Caller,
 ) {
-  if (includeCredentials && role !== 'admin')
+  if (request.includeCredentials && role !== 'admin')
     throw new ConnectError(
       `a backup with credentials requires the admin role, but token "${name}" has the ${role} role`,
       Code.PermissionDenied,
     )
   try {
-    const { totalBytes, chunks } = await member.replica.startBackup(includeCredentials)
+    const { totalBytes, chunks } = await member.replica.startBackup(request)
     for await (const chunk of chunks) yield { chunk, totalBytes: BigInt(totalBytes) }
   } catch (error) {
     throw ConnectError.from(error, Code.Unavailable)

@@ -211,7 +211,7 @@ class RestoreOperation {
       }
     if (request.dryRun)
       try {
-        const current = await openBackup((await host.startBackup()).chunks)
+        const current = await openBackup((await host.startBackup({ force: true })).chunks)
         const preview = await restoreDifference(current.chunks, trial.trialTable)
         return { kind: 'done', preview: { ...preview, added: preview.added - trial.strayPeerCount } }
       } catch (error) {

@@ -19,7 +19,7 @@ import { advertisedReplicaAddressOf } from '../../config/validation.ts'
 import { openLog } from '../../replica/log/store.ts'
 import {
   BackupDamaged,
-  describeMissingShards,
+  backupWarningsOf,
   openBackupFile,
   verifyBackupFile,
 } from '../../replica-thread/backup-file.ts'
@@ -85,8 +85,7 @@ async function restoreIntoRunningCluster(
       `${id} is not the ID of this cluster; skep ctl status shows the ID in the "raft" line`,
       USAGE,
     )
-  const missing = describeMissingShards(header)
-  if (missing !== null) printToStderr(`warning: ${missing}`)
+  for (const warning of backupWarningsOf(header)) printToStderr(`warning: ${warning}`)
   const shards = hasOtherShards(status) ? await findShardLeaders(context) : null
   const targets = shards?.leaders ?? [{ client }]
   if (header.hasCredentials || header.clusterId !== (await targets[0]!.client.status({})).raft?.clusterId)

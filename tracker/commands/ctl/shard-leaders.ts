@@ -26,8 +26,8 @@ function unavailable(message: string): ConnectError {
  * are moving or a shard has no reachable leader.
  */
 export async function findShardLeaders({ client, clientAt }: CtlContext) {
-  const listSettledShards = async (advice: string) => {
-    const list = await client.listShards({})
+  const listSettledShards = async (source: ClusterClient, advice: string) => {
+    const list = await source.listShards({})
     const isRemoving = list.shards.some(({ phase }) =>
       [ShardPhase.DRAINING, ShardPhase.RETIRING].includes(phase),
     )
@@ -35,7 +35,7 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
       throw unavailable(`slots are moving between shards; ${advice}`)
     return list
   }
-  const before = await listSettledShards('try again afterwards, or run skep ctl shards cancel')
+  const before = await listSettledShards(client, 'try again afterwards, or run skep ctl shards cancel')
   // A standby shard has no slots, but may have passkey totals from a canceled migration.
   const withData = before.shards.filter(
     ({ phase, leader }) => phase === ShardPhase.ACTIVE || (phase === ShardPhase.STANDBY && leader !== ''),
@@ -54,7 +54,8 @@ export async function findShardLeaders({ client, clientAt }: CtlContext) {
     leaders,
     /** Rejects if a slot has moved since the leaders were found. `advice` ends the error message. */
     async assertNoSlotMoved(advice: string) {
-      const after = await listSettledShards(advice)
+      // The selected replica may be cut off, and would then repeat an outdated list.
+      const after = await listSettledShards(leaders[0]!.client, advice)
       if (`${after.slotOwners}` !== `${before.slotOwners}`)
         throw unavailable(`slots moved between shards meanwhile; ${advice}`)
     },

@@ -2,6 +2,7 @@
 // Restoring is in restore.ts.
 
 import { existsSync, statSync } from 'node:fs'
+import { Code, ConnectError } from '@connectrpc/connect'
 import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { IO } from '@skep/runtime/exit-codes.ts'
 import { parseChoice } from '@skep/runtime/options/arguments.ts'
@@ -9,13 +10,14 @@ import { formatCount, formatSize } from '@skep/wire/format.ts'
 import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   BackupDamaged,
-  describeMissingShards,
+  backupWarningsOf,
   encodeBackup,
   type OpenedBackup,
   openBackup,
   openBackupFile,
   writeBackup,
 } from '../../replica-thread/backup-file.ts'
+import type { BackupRequest } from '../../replica-thread/messages.ts'
 import { mergeChunks, mergeHeaders } from '../../swarm/backup/merge.ts'
 import type { BackupHeader } from '../../swarm/backup/records.ts'
 import { tableLimitsForMemory, UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
@@ -23,6 +25,9 @@ import { protoJson } from './format.ts'
 import { readBackupHeader, runRestore } from './restore.ts'
 import { atShard, findShardLeaders, hasOtherShards, type ShardLeader } from './shard-leaders.ts'
 import { CONNECTION_CONFIG_KEYS, type CtlContext, type CtlSubcommand } from './subcommand.ts'
+
+/** A frozen replica accepts connections, so `save` gives up on one that is silent for this long. */
+const SAVE_SILENCE_TIMEOUT_MS = 30_000
 
 export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
   {
@@ -46,6 +51,10 @@ export const SNAPSHOT_COMMANDS: readonly CtlSubcommand[] = [
         'For save: keep passkeys, client keys and tokens valid after a restore. Keep such a file secret.',
       ],
       ['--shard-only', 'For save: only the shard of the selected replica, even if other shards are down.'],
+      [
+        '--force',
+        'For save: accept a replica that is not serving, and may lack acknowledged changes. The file must be new.',
+      ],
       ['--dry-run', 'For restore: only report what would be replaced.'],
       [
         '--yes-replace <id>',
@@ -79,6 +88,8 @@ async function runSnapshot(
   if (file === undefined) throw new UsageError(`snapshot ${action} needs a file`)
   if (action === 'merge') return await mergeBackupFiles(context, file, parts)
   if (parts.length > 0) throw new UsageError(`snapshot ${action} takes one file`)
+  if (action === 'save' && context.options.force === true && existsSync(file))
+    throw new UsageError(`a forced backup replaces no other, but ${file} already exists; choose another name`)
   if (action === 'save') return await saveBackup(context, file, backupOfRunningCluster(context))
   return action === 'check' ? await checkBackup(context, file) : await runRestore(context, file)
 }
@@ -95,23 +106,35 @@ async function takeSnapshot({ client, printResult }: CtlContext): Promise<void> 
 async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint8Array> {
   const { client, options } = context
   const shards =
-    options.shardOnly !== true && hasOtherShards(await client.status({}))
+    options.shardOnly !== true &&
+    hasOtherShards(await client.status({}, { timeoutMs: SAVE_SILENCE_TIMEOUT_MS }))
       ? await findShardLeaders(context)
       : null
-  const download = async function* ({ id, client }: ShardLeader) {
-    const messages = client
-      .saveSnapshot({ includeCredentials: options.withCredentials })
-      [Symbol.asyncIterator]()
-    for (;;) {
-      const { done, value } = await atShard(id, messages.next())
-      if (done) return
-      yield value.chunk
-    }
-  }
-  yield* mergeBackups(
-    await Promise.all((shards?.leaders ?? [{ client }]).map((source) => openBackup(download(source)))),
-  )
+  const request = { includeCredentials: options.withCredentials, force: options.force }
+  const sources = shards?.leaders ?? [{ client }]
+  yield* mergeBackups(await Promise.all(sources.map((source) => openBackup(downloadBackup(source, request)))))
   await shards?.assertNoSlotMoved('no backup was saved, so try again')
+}
+
+async function* downloadBackup(
+  { id, client }: ShardLeader,
+  request: BackupRequest,
+): AsyncGenerator<Uint8Array> {
+  const silence = new AbortController()
+  const messages = client.saveSnapshot(request, { signal: silence.signal })[Symbol.asyncIterator]()
+  const giveUp = (): void =>
+    silence.abort(
+      new ConnectError(
+        `the replica sent nothing for ${SAVE_SILENCE_TIMEOUT_MS / 1000} s`,
+        Code.DeadlineExceeded,
+      ),
+    )
+  for (;;) {
+    const timer = setTimeout(giveUp, SAVE_SILENCE_TIMEOUT_MS)
+    const { done, value } = await atShard(id, messages.next()).finally(() => clearTimeout(timer))
+    if (done) return
+    yield value.chunk
+  }
 }
 
 /** Returns one backup file in pieces. `backups` starts with that of shard 0, unless there is only one. */
@@ -166,10 +189,10 @@ function describeSaveError({ code, message }: NodeJS.ErrnoException): string {
 /** Describes a backup file: its size, cluster ID, log index and table capacity. */
 function describeBackup(header: BackupHeader, fileBytes: number): string {
   const { clusterId, index, memoryBytes, peerDetails, hasCredentials } = header
-  const missing = describeMissingShards(header)
+  const warnings = backupWarningsOf(header).map((warning) => `\nwarning: ${warning}`)
   const limits = tableLimitsForMemory(memoryBytes, peerDetails)
   const capacity = `${formatCount(limits.torrents, 'torrent')} and ${formatCount(limits.pages4 * UNITS_PER_PAGE, 'IPv4 peer')}`
-  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials${missing === null ? '' : `\nwarning: ${missing}`}`
+  return `${formatSize(BigInt(fileBytes))}, intact backup of cluster ${clusterId} at log index ${index}, with capacity for ${capacity}, ${hasCredentials ? 'with' : 'without'} credentials${warnings.join('')}`
 }
 
 async function checkBackup({ printResult }: CtlContext, file: string): Promise<void> {

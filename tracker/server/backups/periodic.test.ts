@@ -1,17 +1,14 @@
 // Tests periodic backups on a real file system: retention, and an unusable backup directory.
 
 import assert from 'node:assert/strict'
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, utimesSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import {
-  backupFileName,
-  backupFilesToDelete,
-  type PeriodicBackups,
-  startPeriodicBackups,
-} from './periodic.ts'
+import { ReplicaNotServing } from '../../replica-thread/handle.ts'
+import { startPeriodicBackups } from './periodic.ts'
 
+const CLUSTER_ID = 'a'.repeat(32)
 const silentLog = { info: () => {}, warn: () => {} }
 
 function createTempFolder(t: TestContext): string {
@@ -20,108 +17,97 @@ function createTempFolder(t: TestContext): string {
   return path
 }
 
-/**
- * Starts backups of a fake replica. `saved(n)` resolves when backup n starts, so backup n - 1 has finished.
- */
-function startFakeBackups(t: TestContext, backupDir: string, maxBackupFiles = 2) {
-  let count = 0
-  const waiting = new Map<number, () => void>()
-  const replica = {
-    startBackup: async () => {
-      count++
-      waiting.get(count)?.()
-      const text = `save ${count}`
-      return {
-        totalBytes: text.length,
-        chunks: (async function* () {
-          yield Buffer.from(text)
-        })(),
-      }
-    },
-  }
-  const backups: PeriodicBackups = startPeriodicBackups(
-    {
-      name: 'r0',
-      backupDir,
-      backupIntervalMs: 1,
-      maxBackupFiles,
-      backupCredentials: false,
-    },
-    replica,
-    () => true,
-    silentLog,
-  )
-  t.after(backups.stop)
-  return { backups, saved: (n: number) => new Promise<void>((resolve) => waiting.set(n, resolve)) }
+/** Returns the start of a backup file. */
+function backupText(fields: object, version = '\x03'): string {
+  const header = JSON.stringify({ clusterId: CLUSTER_ID, ...fields })
+  return `SKEPSNAP${version}\0\0\0${String.fromCharCode(header.length)}\0\0\0${header}`
 }
 
-test("file names sort by time; retention keeps this replica's newest backups and the one just written", () => {
-  const at = (minute: number, name = 'r0') => backupFileName(name, Date.UTC(2026, 0, 31, 12, minute))
-  assert.equal(at(5), '20260131T120500Z-r0.skep')
-  const files = [
-    at(3),
-    at(1),
-    at(2),
-    at(1, 'r1'),
-    'mine.skep',
-    `${at(0)}.part`,
-    `${at(0, 'r1')}.part`,
-    at(0, 'x-r0'),
-  ]
-  assert.deepEqual(backupFilesToDelete(files, 'r0', at(3), 2), [at(1), `${at(0)}.part`])
-  assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 2), [at(2), `${at(0)}.part`])
-  assert.deepEqual(backupFilesToDelete(files, 'r0', at(1), 1), [at(2), at(3), `${at(0)}.part`])
-  assert.deepEqual(backupFilesToDelete(files, 'r0', at(3), 9), [`${at(0)}.part`])
-})
-
-test('backups to a missing directory are reported and retried, leave no partial files and keep unrelated files', async (t) => {
-  const parent = createTempFolder(t)
-  const path = join(parent, 'saves')
-  const { backups, saved } = startFakeBackups(t, path)
-  await saved(2)
-  assert.match(backups.lastFailureMessage(), /^backup to .*saves failed: the directory does not exist$/)
-  assert.deepEqual([backups.stats()?.ageSeconds, backups.stats()!.failureCount > 0], [null, true])
-  mkdirSync(path)
-  writeFileSync(join(path, 'other'), '')
-  const old = join(path, backupFileName('r0', 0))
-  writeFileSync(old, 'old')
-  utimesSync(old, 0, 0)
-  while (backups.lastFailureMessage() !== '') await new Promise(setImmediate)
-  await backups.stop()
-  const files = readdirSync(path).sort()
-  assert.ok(files.includes('other') && files.length >= 2 && files.length <= 3, files.join())
-  assert.ok(!files.some((file) => file.endsWith('.part')))
-  assert.match(readFileSync(join(path, files.at(-2)!), 'utf8'), /^save \d+$/)
-  assert.deepEqual([backups.stats()!.sizeBytes! >= 6, backups.stats()!.ageSeconds! < 60], [true, true])
-})
-
-test('backups of an earlier release are kept', async (t) => {
-  const path = createTempFolder(t)
-  const [earlier, current] = [0, 1000].map((ms) => backupFileName('r0', ms)) as [string, string]
-  writeFileSync(join(path, earlier), 'SKEPSNAP\x02\0\0\0')
-  writeFileSync(join(path, current), 'SKEPSNAP\x03\0\0\0')
-  const { backups, saved } = startFakeBackups(t, path, 1)
-  await saved(2)
-  await backups.stop()
-  assert.deepEqual(
-    [earlier, current].map((name) => readdirSync(path).includes(name)),
-    [true, false],
-  )
-})
-
-test('takes no backups if no directory is configured', () => {
-  const options = {
-    name: 'r0',
-    backupDir: null,
-    backupIntervalMs: 1,
-    maxBackupFiles: 1,
-    backupCredentials: false,
+function writeFiles(folder: string, files: Readonly<Record<string, string>>): void {
+  for (const [name, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(folder, name)), { recursive: true })
+    writeFileSync(join(folder, name), text)
   }
-  const backups = startPeriodicBackups(
-    options,
-    { startBackup: () => Promise.reject(new Error('no')) },
-    () => true,
-    silentLog,
-  )
+}
+
+function filesIn(cwd: string): string[] {
+  return globSync('**/*.*', { cwd }).sort()
+}
+
+/** Starts backups of a fake replica, one right after the other. */
+function startFakeBackups(t: TestContext, backupDir: string | null, isServing = true) {
+  const replica = {
+    startCount: 0,
+    status: async () => ({ clusterId: CLUSTER_ID }),
+    async startBackup() {
+      const text = backupText({ number: ++replica.startCount })
+      if (!isServing) throw new ReplicaNotServing()
+      return { totalBytes: text.length, chunks: chunksOf(text) }
+    },
+  }
+  const options = { name: 'r0', backupDir, backupIntervalMs: 1, maxBackupFiles: 2, backupCredentials: false }
+  const backups = startPeriodicBackups(options, replica, silentLog)
+  t.after(backups.stop)
+  return { backups, replica }
+}
+
+async function* chunksOf(text: string): AsyncGenerator<Uint8Array> {
+  yield Buffer.from(text)
+}
+
+async function waitFor(isDone: () => boolean): Promise<void> {
+  while (!isDone()) await new Promise(setImmediate)
+}
+
+test('backups to a missing directory are reported and retried', async (t) => {
+  const path = join(createTempFolder(t), 'saves')
+  const { backups } = startFakeBackups(t, path)
+  await waitFor(() => backups.stats()!.failureCount > 1)
+  assert.match(backups.lastFailureMessage(), /^backup to .*saves failed: the directory does not exist$/)
+  assert.equal(backups.stats()!.ageSeconds, null)
+  mkdirSync(path)
+  await waitFor(() => backups.lastFailureMessage() === '')
+  await backups.stop()
+  assert.match(filesIn(path)[0]!, /^a{32}\/r0-\d{8}T\d{6}Z\.skep$/)
+  assert.deepEqual([backups.stats()!.sizeBytes! > 0, backups.stats()!.ageSeconds! < 60], [true, true])
+})
+
+test("retention keeps the latest backups after a clock jump, and deletes only this replica's own", async (t) => {
+  const path = createTempFolder(t)
+  const spared = {
+    '20010101T000000Z-r0.skep': backupText({}),
+    [`${'b'.repeat(32)}/r0-20010101T000000Z.skep`]: backupText({}),
+    [`${CLUSTER_ID}/r0-1-20010101T000000Z.skep`]: backupText({}),
+    [`${CLUSTER_ID}/r1-20010101T000000Z.skep.part`]: '',
+    [`${CLUSTER_ID}/r0-20010101T000000Z.skep`]: backupText({}, '\x02'),
+    [`${CLUSTER_ID}/r0-20020101T000000Z.skep`]: backupText({ isForced: true }),
+  }
+  writeFiles(path, {
+    ...spared,
+    [`${CLUSTER_ID}/r0-20030101T000000Z.skep.part`]: '',
+    [`${CLUSTER_ID}/r0-29990101T000000Z.skep`]: backupText({}),
+  })
+  const { backups, replica } = startFakeBackups(t, path)
+  await waitFor(() => replica.startCount >= 3)
+  await backups.stop()
+  const files = filesIn(path)
+  const own = files.filter((name) => !(name in spared))
+  assert.equal(files.length - own.length, Object.keys(spared).length)
+  const numbers = own.map((name) => Number(/"number":(\d+)/.exec(readFileSync(join(path, name), 'utf8'))![1]))
+  assert.deepEqual(numbers, [numbers[0], numbers[0]! + 1])
+})
+
+test('a replica that is not serving postpones its backup, and deletes none', async (t) => {
+  const path = createTempFolder(t)
+  const names = [1, 2, 3].map((year) => `${CLUSTER_ID}/r0-200${year}0101T000000Z.skep`)
+  writeFiles(path, Object.fromEntries(names.map((name) => [name, backupText({})])))
+  const { backups, replica } = startFakeBackups(t, path, false)
+  await waitFor(() => replica.startCount > 0)
+  await backups.stop()
+  assert.deepEqual([filesIn(path), backups.stats()!.failureCount], [names, 0])
+})
+
+test('takes no backups if no directory is configured', (t) => {
+  const { backups } = startFakeBackups(t, null)
   assert.deepEqual([backups.stats(), backups.lastFailureMessage()], [null, ''])
 })

@@ -1,19 +1,25 @@
 // Periodic backups of the swarm table (`--backup-dir`). Each backup is written atomically, and old ones are
-// deleted only after a newer one is complete. File names include the replica's name, so replicas can share a
-// directory. One replica with the option is enough for a cluster.
+// deleted only after a newer one is complete. Each replica of each cluster has its own series of backups, so
+// they can share a directory. One replica with the option is enough for a cluster.
 //
-// Backups are postponed while the replica is not serving, because its data may be stale. A failed backup
-// never blocks or stops the replica. It is reported in the status and metrics.
+// Backups are postponed while the replica is not serving. A failed backup never blocks or stops the replica.
+// It is reported in the status and metrics.
 
 import { readdir, rm, stat } from 'node:fs/promises'
-import { join } from 'node:path'
-import { withoutOtherBackupFormats } from '@skep/runtime/backup-signature.ts'
+import { dirname, join } from 'node:path'
+import {
+  countedBackupFiles,
+  deleteObsoleteBackupFiles,
+  listBackupFiles,
+  prepareBackupPath,
+} from '@skep/runtime/backups/directory.ts'
+import { backupsNewestFirst, nextBackupName, seriesFor } from '@skep/runtime/backups/series.ts'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatMilliseconds } from '@skep/runtime/options/values.ts'
 import type { TrackerConfig } from '../../config/options.ts'
-import { writeBackup } from '../../replica-thread/backup-file.ts'
-import type { ReplicaHandle } from '../../replica-thread/handle.ts'
+import { PARTIAL_FILE_SUFFIX, writeBackup } from '../../replica-thread/backup-file.ts'
+import { type ReplicaHandle, ReplicaNotServing } from '../../replica-thread/handle.ts'
 
 /** Maximum delay before retrying a failed backup. */
 const RETRY_AFTER_FAILURE_MS = 60_000
@@ -42,11 +48,9 @@ export type PeriodicBackupOptions = Pick<
   'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupCredentials'
 >
 
-/** Starts periodic backups. `isServing` returns true while the replica is serving and its data is current. */
 export function startPeriodicBackups(
   { name, backupDir, backupIntervalMs, maxBackupFiles, backupCredentials }: PeriodicBackupOptions,
-  replica: Pick<ReplicaHandle, 'startBackup'>,
-  isServing: () => boolean,
+  replica: Pick<ReplicaHandle, 'startBackup'> & { status(): Promise<{ readonly clusterId: string }> },
   log: Pick<Logger, 'info' | 'warn'>,
 ): PeriodicBackups {
   if (backupDir === null) return { stats: () => null, lastFailureMessage: () => '', stop: async () => {} }
@@ -55,32 +59,43 @@ export function startPeriodicBackups(
   let lastError = ''
   let failureCount = 0
 
-  /** Passes chunks through and throws once stopped, so that shutdown does not wait for a large file. */
-  async function* untilStopped(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-    for await (const chunk of chunks) {
+  const listOwnSeries = async () => {
+    const { clusterId } = await replica.status()
+    return { series: seriesFor(clusterId, name), earlier: await listBackupFiles(backupDir, clusterId) }
+  }
+  const findNewestBackup = async (): Promise<BackupTimeAndSize | null> => {
+    const { series, earlier } = await listOwnSeries()
+    const [newest] = await countedBackupFiles(backupDir, earlier, series)
+    if (newest === undefined) return null
+    const { mtimeMs, size } = await stat(join(backupDir, newest))
+    return { writtenAtMs: mtimeMs, sizeBytes: size }
+  }
+  /** Starts the backup only when the file is open, so that an unusable directory leaves none running. */
+  async function* readBackup(): AsyncGenerator<Uint8Array> {
+    for await (const chunk of (await replica.startBackup({ includeCredentials: backupCredentials })).chunks) {
+      // Shutdown does not wait for a large file.
       if (stopping.signal.aborted) throw new Error('the replica is stopping')
       yield chunk
     }
   }
   const backUp = async (): Promise<number> => {
-    if (!isServing()) return RETRY_WHILE_NOT_SERVING_MS
-    const { chunks } = await replica.startBackup(backupCredentials)
-    const file = backupFileName(name, Date.now())
-    const sizeBytes = await writeBackup(join(backupDir, file), untilStopped(chunks))
+    const { series, earlier } = await listOwnSeries()
+    const path = await prepareBackupPath(backupDir, nextBackupName(earlier, series, Date.now()))
+    await deletePartialFiles(backupDir, series)
+    const sizeBytes = await writeBackup(path, readBackup())
     last = { writtenAtMs: Date.now(), sizeBytes }
-    const files = await withoutOtherBackupFormats(backupDir, await readdir(backupDir))
-    for (const old of backupFilesToDelete(files, name, file, maxBackupFiles))
-      await rm(join(backupDir, old), { force: true })
+    await deleteObsoleteBackupFiles(backupDir, earlier, series, maxBackupFiles)
     if (lastError !== '') log.info(`backups to ${backupDir} are succeeding again`)
     lastError = ''
     return backupIntervalMs
   }
   const run = async (): Promise<void> => {
-    last = await findNewestBackup(backupDir, name)
+    last = await findNewestBackup().catch(() => null)
     let waitMs =
       last === null ? 0 : Math.min(backupIntervalMs, last.writtenAtMs + backupIntervalMs - Date.now())
     while (await sleepUnlessAborted(Math.max(0, waitMs), stopping.signal)) {
       waitMs = await backUp().catch((error: unknown) => {
+        if (error instanceof ReplicaNotServing) return RETRY_WHILE_NOT_SERVING_MS
         const message = `backup to ${backupDir} failed: ${describeDirError(error)}`
         if (message !== lastError) log.warn(message)
         lastError = message
@@ -111,47 +126,14 @@ function roundMsToWholeMinutes(ms: number): number {
   return Math.max(1, Math.round(ms / 60_000)) * 60_000
 }
 
-const BACKUP_FILE_EXTENSION = '.skep'
-const PARTIAL_FILE_SUFFIX = '.part'
-
-/** Returns a backup file name such as `20260131T120000Z-r0.skep`. Names sort by time across replicas. */
-export function backupFileName(name: string, atMs: number): string {
-  return `${new Date(atMs).toISOString().replace(/[-:]|\.\d+/g, '')}-${name}${BACKUP_FILE_EXTENSION}`
-}
-
-function isBackupFileOfReplica(file: string, name: string): boolean {
-  return /^\d{8}T\d{6}Z-/.test(file) && file.slice(17) === `${name}${BACKUP_FILE_EXTENSION}`
-}
-
-/**
- * Returns this replica's backup files to delete once the new backup `written` is complete, including partial
- * files left by a crash.
- */
-export function backupFilesToDelete(
-  files: readonly string[],
-  name: string,
-  written: string,
-  keep: number,
-): readonly string[] {
-  // Always keep the backup that was just written, even if the clock went backwards.
-  const own = files.filter((file) => isBackupFileOfReplica(file, name) && file !== written).sort()
-  const parts = files.filter(
-    (file) =>
-      file.endsWith(PARTIAL_FILE_SUFFIX) &&
-      isBackupFileOfReplica(file.slice(0, -PARTIAL_FILE_SUFFIX.length), name),
-  )
-  return [...own.filter((_, i) => i <= own.length - keep), ...parts]
-}
-
-async function findNewestBackup(folder: string, name: string): Promise<BackupTimeAndSize | null> {
-  const files = await readdir(folder).catch(() => [])
-  const newest = (await withoutOtherBackupFormats(folder, files))
-    .filter((file) => isBackupFileOfReplica(file, name))
-    .sort()
-    .at(-1)
-  if (newest === undefined) return null
-  const found = await stat(join(folder, newest)).catch(() => null)
-  return found === null ? null : { writtenAtMs: found.mtimeMs, sizeBytes: found.size }
+/** Deletes the unfinished backups of a series, which a crash leaves. */
+async function deletePartialFiles(directory: string, series: string): Promise<void> {
+  const folder = dirname(series)
+  const names = (await readdir(join(directory, folder)))
+    .filter((file) => file.endsWith(PARTIAL_FILE_SUFFIX))
+    .map((file) => `${folder}/${file.slice(0, -PARTIAL_FILE_SUFFIX.length)}`)
+  for (const name of backupsNewestFirst(names, series))
+    await rm(join(directory, name + PARTIAL_FILE_SUFFIX), { force: true })
 }
 
 function describeDirError(error: unknown): string {

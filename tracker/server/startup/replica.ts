@@ -20,7 +20,7 @@ import { ForwardQueue } from '../../shard/forward/queue.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
-import { monotonicMs, SERVING } from '../../threads/state.ts'
+import { monotonicMs } from '../../threads/state.ts'
 import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import {
@@ -179,7 +179,7 @@ async function startReplicaThreadAndUdp(base: BaseServices, stops: StopFunctions
     ...udpOptionsOf(config, sources, memory.workers, shared.trustedProxies.buffer),
   })
   stops.push(() => udp.stop())
-  const backups = startPeriodicBackups(config, replica, () => servingState.state === SERVING, log)
+  const backups = startPeriodicBackups(config, replica, log)
   stops.push(backups.stop)
   const startupWarnings = [
     ...networkKey.warnings,

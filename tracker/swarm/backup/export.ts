@@ -55,6 +55,7 @@ export function backupHeaderOf(store: Store, index: number, hasCredentials: bool
       .filter((id) => id !== routes.localShard)
       .sort((a, b) => a - b),
     isMerged: false,
+    isForced: false,
     hasCredentials,
     settings: store.settings,
     memoryBytes,

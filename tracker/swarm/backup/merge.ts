@@ -25,6 +25,7 @@ export function mergeHeaders(headers: readonly BackupHeader[]): BackupHeader {
   return {
     ...first,
     isMerged: true,
+    isForced: headers.some(({ isForced }) => isForced),
     missingShards: first.missingShards.filter((id) => !headers.some(({ shard }) => shard === id)),
     memoryBytes: first.memoryBytes * (Math.ceil(neededBytes / TARGET_FILL / first.memoryBytes) || 1),
     torrents: sum('torrents'),

@@ -65,6 +65,8 @@ export const BACKUP_HEADER_SCHEMA = v.object({
   missingShards: v.array(count),
   /** True if the backup was merged from those of several shards. */
   isMerged: v.boolean(),
+  /** True if the replica did not have to be serving, so that acknowledged changes may be missing. */
+  isForced: v.optional(v.boolean(), false),
   /** True if the backup has the signing keys and the hashes of tokens and imported passkeys. */
   hasCredentials: v.boolean(),
   settings: v.custom<Settings>((settings) => validateSettings({ ...(settings as Settings) }) === null),

@@ -11,6 +11,10 @@ Roles in the watched namespaces only.
 - apiGroups: [skep.dev]
   resources: [trackerclusters]
   verbs: [create, patch]
+# A cluster's spec.backup becomes a TrackerBackup.
+- apiGroups: [skep.dev]
+  resources: [trackerbackups]
+  verbs: [create, patch, delete]
 # Write the status. This grants no access to the spec.
 - apiGroups: [skep.dev]
   resources: [trackerclusters/status, torrentpolicies/status, trackerbackups/status, torrents/status]

@@ -408,6 +408,18 @@ describe('Helm chart', () => {
     })
   })
 
+  test('backup values reach the spec, and no TrackerBackup can make Helm wait', async () => {
+    assert.equal(valueAtPath(findOnlyManifest(standard, 'TrackerCluster'), 'spec.backup'), undefined)
+    const s3 = { url: 's3://bucket', roleARN: 'arn:aws:iam::1:role/skep', serverSideEncryption: 'AES256' }
+    const backup = { schedule: '0 3 * * *', keep: 3, withCredentials: true, s3 }
+    const render = (value: object) => renderManifests('--set-json', `cluster.backup=${JSON.stringify(value)}`)
+    const all = await render(backup)
+    assert.deepEqual(valueAtPath(findOnlyManifest(all, 'TrackerCluster'), 'spec.backup'), backup)
+    assert.ok(!all.some(({ kind }) => kind === 'TrackerBackup'))
+    for (const wrong of [{ keep: 0 }, { enabled: true }, { s3: { ...s3, serverSideEncryption: 'on' } }])
+      await assert.rejects(render({ ...backup, ...wrong }), /backup/)
+  })
+
   test('agents in a DaemonSet have a host directory, no API token and a control port for the operator only', async () => {
     const values = { 'agents.mode': 'DaemonSet', 'agents.internalOrigins[0]': 'minio.storage.svc:9000' }
     const all = await renderManifests(...toSetFlags({ ...values, 'serviceMonitor.enabled': true }))

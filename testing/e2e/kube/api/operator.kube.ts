@@ -11,6 +11,7 @@ import { withSpecDefaults } from '@skep/operator/api/defaults.ts'
 import { selectorLabels } from '@skep/operator/api/labels.ts'
 import type { TrackerBackup, TrackerCluster } from '@skep/operator/api/types.ts'
 import type { AccessListClient } from '@skep/operator/controller/access-lists.ts'
+import { syncClusterBackup } from '@skep/operator/controller/backup.ts'
 import type { ReconcileContext } from '@skep/operator/controller/context.ts'
 import { releaseReplicasField } from '@skep/operator/controller/external-replicas.ts'
 import { createTestContext } from '@skep/operator/controller/fixtures/context.ts'
@@ -24,7 +25,11 @@ import { type CachingKubernetesApi, createCachingKubernetesApi } from '@skep/ope
 import { createKubeClient } from '@skep/operator/kube/client.ts'
 import { REAL_CLOCK } from '@skep/operator/kube/clock.ts'
 import { runLeaderElection } from '@skep/operator/kube/leader-elector.ts'
-import { buildBackupJobOrCronJob, buildBackupVolumeClaim } from '@skep/operator/resources/backup.ts'
+import {
+  buildBackupJobOrCronJob,
+  buildBackupVolumeClaim,
+  buildClusterBackup,
+} from '@skep/operator/resources/backup.ts'
 import { firstDriftedFieldPath } from '@skep/operator/resources/drift.ts'
 import { buildReplicaVolumeJob } from '@skep/operator/resources/jobs.ts'
 import { withHashAnnotation } from '@skep/operator/resources/objects.ts'
@@ -61,6 +66,8 @@ const FULL_SPEC = {
     drainSeconds: 3,
   },
 }
+
+const S3_WITH_ROLE = { url: 's3://bucket', roleARN: 'arn:aws:iam::1:role/skep' }
 
 describe('a real API server', { timeout: TIMEOUT_MS }, () => {
   let server: ApiServer
@@ -153,6 +160,17 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     }
   })
 
+  test('the operator may create and delete the TrackerBackup for spec.backup, which is stored without drift', async () => {
+    const cluster = await create('saved', { backup: { schedule: '0 3 * * *', s3: S3_WITH_ROLE } })
+    await syncClusterBackup(context, 'default', 'saved')
+    const stored = await waitUntil(() => api.getCached('TrackerBackup', 'default', 'saved'))
+    assert.equal(firstDriftedFieldPath(withHashAnnotation(buildClusterBackup(cluster)!), stored), null)
+    await server.kubectl(['patch', 'tc', 'saved', '--type=merge', '--patch={"spec":{"backup":null}}'])
+    await waitUntil(() => (api.getCached('TrackerCluster', 'default', 'saved')!.spec.backup ? null : true))
+    await syncClusterBackup(context, 'default', 'saved')
+    assert.equal(await api.getFromServer('TrackerBackup', 'default', 'saved'), null)
+  })
+
   test('Jobs and CronJobs are stored without drift', async () => {
     const cluster = await create('jobs', FULL_SPEC)
     const s = withSpecDefaults(cluster.spec, '0.4.0')
@@ -165,6 +183,7 @@ describe('a real API server', { timeout: TIMEOUT_MS }, () => {
     const once = { ...backup, spec: { clusterName: 'jobs', storage: {} } }
     const all = [
       buildReplicaVolumeJob(cluster, s, 'restore', 0, { claimName: 'x', file: 'f.skep' }),
+      buildReplicaVolumeJob(cluster, s, 'restore', 1, { s3: S3_WITH_ROLE }),
       buildReplicaVolumeJob(cluster, s, 'recover', 1, null),
       buildReplicaVolumeJob(cluster, s, 'purge', 2, null),
       buildBackupVolumeClaim(backup)!,

@@ -3810,6 +3810,14 @@ export declare type SaveSnapshotRequest = Message<"skep.cluster.v1.SaveSnapshotR
    * @generated from field: bool include_credentials = 1;
    */
   includeCredentials: boolean;
+
+  /**
+   * Takes the backup even if the replica is not serving. It may then lack acknowledged changes, and its header
+   * says that it was forced.
+   *
+   * @generated from field: bool force = 2;
+   */
+  force: boolean;
 };
 
 /**
@@ -3823,6 +3831,14 @@ export declare type SaveSnapshotRequestJson = {
    * @generated from field: bool include_credentials = 1;
    */
   includeCredentials?: boolean;
+
+  /**
+   * Takes the backup even if the replica is not serving. It may then lack acknowledged changes, and its header
+   * says that it was forced.
+   *
+   * @generated from field: bool force = 2;
+   */
+  force?: boolean;
 };
 
 /**
@@ -8312,7 +8328,8 @@ export declare const Cluster: GenService<{
   },
   /**
    * Streams a backup of the swarm table in chunks. The backup never contains the member list, and contains
-   * credentials only on request. It fails if a restore is applied or a slot leaves the shard meanwhile.
+   * credentials only on request. It fails if the replica is not serving, or if a restore is applied or a slot
+   * leaves the shard meanwhile.
    *
    * @generated from rpc skep.cluster.v1.Cluster.SaveSnapshot
    */

@@ -13,7 +13,7 @@ export function openHttpsProxy(env: NodeJS.ProcessEnv, options: AgentOptions) {
   const proxy = url.includes('://') ? url : `http://${url}`
   // Node would ignore another kind of proxy, and connect directly.
   if (!/^https?:$/.test(URL.parse(proxy)?.protocol ?? ''))
-    throw new Error('HTTPS_PROXY must be an http:// or https:// URL; for SOCKS5, use --proxy')
+    throw new Error('HTTPS_PROXY must be an http:// or https:// URL')
   const exceptions = (env.no_proxy ?? env.NO_PROXY ?? '').toLowerCase().split(/[\s,]+/)
   return {
     agent: new Agent({ ...options, proxyEnv: { HTTPS_PROXY: proxy } }),
