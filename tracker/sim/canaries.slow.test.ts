@@ -71,6 +71,8 @@ const EXPECTED_VIOLATIONS: Record<
   'never-backs-off': [/flapping/, null, { mode: 'intermittent' }],
   'breaks-lease-promise': [/holds a lease in term/, ['lateFrames']],
   'hides-failed-requests': [/said "healthy".* % of the clients/, ['jumpClock'], { faultPeriodTicks: 400 }],
+  'backs-up-without-lease': [/a backup of m\d+ .* lacks entry/],
+  'shares-backup-names': [/the newest backup of nightly/],
   'skips-event-commit': [/lost update/],
   'serves-expired-requests': [/after it arrived: a stale request/, ['pause']],
   'resends-expired-changes': [

@@ -3,6 +3,7 @@
 
 import type { LinkMonitor, LinkQuality } from '../replica/links/link-monitor.ts'
 import type { LogStore } from '../replica/log/log.ts'
+import type { BackupStreams } from '../replica-thread/backup.ts'
 import type { ReplicaComponents } from '../replica-thread/components.ts'
 import type { ReplicaHost } from '../replica-thread/host.ts'
 import type { ReplicaOptions } from '../replica-thread/messages.ts'
@@ -59,6 +60,15 @@ export function plantBugInLog(bug: InjectedBug | null, log: LogStore): void {
 
 export function plantBugInComponents(bug: InjectedBug | null, components: ReplicaComponents): void {
   bug && COMPONENT_BUGS[bug]?.(components)
+}
+
+export function plantBugInBackups(
+  bug: InjectedBug | null,
+  backups: BackupStreams,
+  { swarmTable }: ReplicaComponents,
+): void {
+  if (bug === 'backs-up-without-lease')
+    Reflect.set(backups, 'hasCurrentTable', () => swarmTable.clusterId !== '')
 }
 
 const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents) => unknown>> = {

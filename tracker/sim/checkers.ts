@@ -456,6 +456,21 @@ export class InvariantCheckers {
     return this.logIndexesSeenByClients[at]!.index
   }
 
+  logIndexAcknowledgedALeaseAgo(): number {
+    return this.highestLogIndexSeenByClientsAt(this.options.now() - this.options.maxFollowerStalenessMs)
+  }
+
+  /** Checks that the swarms from a backup are those of the history that node `number` has applied. */
+  checkRestoredSwarms(name: string, number: number, { swarmModel }: ReferenceModel): void {
+    const { referenceModel } = this.memberState(number)
+    for (const [swarm] of this.options.infoHashWords) {
+      const peers = [...(swarmModel.swarms.get(String(swarm))?.peers.keys() ?? [])]
+      const counts = swarmModel.swarmCounts(String(swarm))
+      const mismatch = this.findSwarmMismatchWithModel(referenceModel, swarm!, peers, counts, null)
+      if (mismatch !== null) this.recordViolation(`${name}: ${mismatch}`)
+    }
+  }
+
   private recordLogIndexSeenByClient(index: number): void {
     const last = this.logIndexesSeenByClients.at(-1)!
     if (index <= last.index) return

@@ -20,6 +20,7 @@ import type { Store } from '../swarm/table/store.ts'
 import { allocateFrontEndRings, type FrontEndRingBuffers } from '../threads/producer.ts'
 import { allocateSharedStateBuffer, SharedReplicaState } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
+import { BackupChecker } from './backups.ts'
 import { startBrowsers } from './browsers.ts'
 import { InvariantCheckers } from './checkers.ts'
 import { Connections } from './connections.ts'
@@ -75,6 +76,7 @@ export class Cluster {
   /** The `--memory` of the processes that start from now on. */
   private memoryMiB = 1
   private readonly options: ClusterOptions
+  private readonly backupChecker: BackupChecker
   private readonly settings: Settings
   /** The shared Raft core, wrapped to record this run's groups in `raftGroupHandles`. */
   private readonly raftCore: Core
@@ -118,6 +120,7 @@ export class Cluster {
       now: () => clock.now(),
       trace: this.trace,
     })
+    this.backupChecker = new BackupChecker(this.nodes, this.checkers, options.injectedBug)
     this.connections = this.createConnections(random.fork())
     this.clientNetwork = new Network(clock, random.fork(), { deliver: (_from, _to, arrive) => arrive() })
     this.clientNetwork.conditions = CLIENT_NETWORK_CONDITIONS
@@ -253,6 +256,7 @@ export class Cluster {
     const more = this.clock.runNextEvent()
     // A tick that is scheduled from a promise callback runs after all other promise callbacks.
     await new Promise((resolve) => process.nextTick(resolve))
+    if (this.backupChecker.isDue(this.clock.now())) await this.backupChecker.check(this.clock.now())
     const wrongHealth = this.healthDisplays.checkIfDue(this.clock.now())
     if (wrongHealth !== undefined) this.checkers.recordViolation(wrongHealth)
     this.checkLeases()

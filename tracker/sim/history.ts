@@ -222,7 +222,7 @@ export class ReferenceModel {
   }
 
   /** Restores one torrent from a chunk in the format of swarm/snapshot/restore-chunks.ts. */
-  private restoreTorrent(words: Int32Array): void {
+  restoreTorrent(words: Int32Array): void {
     const swarm = words[1]!
     const peers: ModelSwarm['peers'] = new Map()
     let at = 12 + words[10]!

@@ -15,7 +15,7 @@ import { startReplica } from '../replica-thread/startup.ts'
 import { collectReplicaStatus } from '../replica-thread/status.ts'
 import { type ResultCounters, ResultMeter } from '../server/stats/results.ts'
 import { clusterVersionEntry, growthEntry } from '../swarm/entries/entry.ts'
-import { plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
+import { plantBugInBackups, plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
 import { type MemberObserver, type NodeEnvironment, nodeNumberOfAddress } from './host.ts'
@@ -97,6 +97,9 @@ export class SimulatedProcess {
   }
   get isInJointConfiguration(): boolean {
     return (this.components?.member.replica.confState.votersOutgoing.length ?? 0) > 0
+  }
+  get backups(): MainLoop['backups'] | undefined {
+    return this.loop?.backups
   }
   get syncedLogBatchCount(): number {
     return this.components?.log.lastSyncedWriteBatch ?? 0
@@ -192,6 +195,7 @@ export class SimulatedProcess {
     if (this.isKilled) return
     if (environment.maxClusterVersion === NEXT_CLUSTER_VERSION) addNextRule(loop.components.swarmMachine)
     plantBugInComponents(injectedBug, loop.components)
+    plantBugInBackups(injectedBug, loop.backups, loop.components)
     this.components = loop.components
     this.loop = loop
     this.observe(loop)
