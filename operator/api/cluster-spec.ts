@@ -496,7 +496,7 @@ const RESTORE_FROM_SCHEMA = withCelRules(
       objectNameSchema('PersistentVolumeClaim'),
       'Name of a PersistentVolumeClaim that holds backup files.',
     ),
-    s3: optionalField(S3_FOLDER_SCHEMA, 'S3 folder that holds backup files.'),
+    s3: optionalField(S3_FOLDER_SCHEMA, 'S3 folder that holds backup files, as in a TrackerBackup.'),
     file: optionalField(
       v.pipe(STRING_SCHEMA, v.maxLength(1024)),
       'Path of the backup file within the volume or the S3 folder. Defaults to the newest file.',
@@ -706,7 +706,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   ),
   backup: optionalField(
     SCHEDULED_BACKUP_SCHEMA,
-    "Scheduled backups. The operator copies these fields to a TrackerBackup with the cluster's name.",
+    "The spec of a scheduled TrackerBackup, without clusterName. The operator creates it with the cluster's name.",
   ),
   restoreFrom: optionalField(
     RESTORE_FROM_SCHEMA,

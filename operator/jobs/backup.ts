@@ -241,16 +241,10 @@ function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; las
         process.stdout.write(chunk)
       })
     child.on('error', reject)
-    child.on('close', (code) =>
-      resolve({
-        code: code ?? FAILURE,
-        lastLine: text
-          .trim()
-          .split('\n')
-          .at(-1)!
-          .replace(/^skep: /, ''),
-      }),
-    )
+    child.on('close', (code) => {
+      const lastLine = text.trim().split('\n').at(-1)!
+      resolve({ code: code ?? FAILURE, lastLine: lastLine.replace(/^skep: /, '') })
+    })
   })
 }
 

@@ -40,6 +40,9 @@ const INTRODUCTION = [
   'explains unfamiliar field names.',
 ]
 
+/** These objects have the fields of a TrackerBackup, so the reference does not repeat them. */
+const BACKUP_FIELD_PATHS = ['backup', 'restoreFrom.s3']
+
 /** Returns the Markdown reference: for each resource, its spec fields, validation rules and status fields. */
 export function renderCrdReference(crds: readonly Crd[]): string {
   const sections = crds.flatMap(({ object }) => resourceSection(object.spec as CrdSpec))
@@ -81,7 +84,8 @@ function listFields(parent: FieldSchema, prefix: string): Field[] {
   return Object.entries(parent.properties ?? {}).flatMap(([name, schema]) => {
     const path = `${prefix}${name}`
     const children = schema.items ? listFields(schema.items, `${path}[].`) : listFields(schema, `${path}.`)
-    return [{ path, schema, required: parent.required?.includes(name) ?? false }, ...children]
+    const field = { path, schema, required: parent.required?.includes(name) ?? false }
+    return BACKUP_FIELD_PATHS.includes(path) ? [field] : [field, ...children]
   })
 }
 

@@ -858,7 +858,8 @@ spec:
                   format: int32
                   default: 300
                 backup:
-                  description: Scheduled backups. The operator copies these fields to a TrackerBackup with the cluster's name.
+                  description: The spec of a scheduled TrackerBackup, without clusterName. The operator creates it with the
+                    cluster's name.
                   type: object
                   required:
                     - schedule
@@ -975,7 +976,7 @@ spec:
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     s3:
-                      description: S3 folder that holds backup files.
+                      description: S3 folder that holds backup files, as in a TrackerBackup.
                       type: object
                       required:
                         - url
