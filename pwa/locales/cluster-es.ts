@@ -334,7 +334,11 @@ export const clusterEs: ClusterMessages = {
       'Los enjambres rechazados se ocultan y sus pares caducan como siempre. ' +
       'Una tabla llena los expulsa antes.',
     rejectsPeers: ({ swarms, peers }) =>
-      `Esto rechaza hasta ${countOf(peers, 'par', 'pares')} en ${countOf(swarms, 'enjambre activo', 'enjambres activos')}.`,
+      `Esto rechaza hasta ${countOf(peers, 'par', 'pares')} en ${countOf(swarms, 'enjambre activo', 'enjambres activos')}. ` +
+      'Los navegadores salen de sus enjambres en segundos y los demás pares caducan como siempre.',
+    mayRejectBrowsers: ({ uncheckedBrowsers }) =>
+      `Esto puede rechazar hasta ${countOf(uncheckedBrowsers, 'par de navegador', 'pares de navegador')}, ` +
+      'cuyos orígenes y direcciones no se pueden comprobar antes. Los rechazados se desconectan.',
     incomplete: 'No se contaron todos los shards, así que puede afectar a más enjambres.',
   },
   changeCanceled: 'No se cambió nada.',

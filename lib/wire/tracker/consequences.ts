@@ -43,7 +43,11 @@ export const CONSEQUENCE_MESSAGES = {
     `This rejects ${formatCount(swarms, 'live swarm')} with ${formatCount(peers, 'peer')}. ` +
     'Rejected swarms are hidden, and their peers expire as usual. A full table evicts them earlier.',
   rejectsPeers: ({ swarms, peers }: Counts) =>
-    `This rejects up to ${formatCount(peers, 'peer')} in ${formatCount(swarms, 'live swarm')}.`,
+    `This rejects up to ${formatCount(peers, 'peer')} in ${formatCount(swarms, 'live swarm')}. ` +
+    'Browsers leave their swarms within seconds, and other peers expire as usual.',
+  mayRejectBrowsers: ({ uncheckedBrowsers }: Counts) =>
+    `This may reject any of ${formatCount(uncheckedBrowsers, 'browser peer')}, ` +
+    'whose origins and addresses cannot be checked beforehand. Rejected ones are disconnected.',
   incomplete: 'Not all shards were counted, so more swarms may be affected.',
 }
 
@@ -149,6 +153,7 @@ export function describeConsequences(
   const rejects = isTorrentList ? messages.rejectsSwarms : messages.rejectsPeers
   return [
     ...(counts.swarms > 0 && method !== 'DeleteSwarm' ? [rejects(counts)] : []),
+    ...(counts.uncheckedBrowsers > 0 ? [messages.mayRejectBrowsers(counts)] : []),
     ...lossesOf(method, request, preview).map((loss) => messages.losses[loss](counts)),
     ...(counts.incomplete ? [messages.incomplete] : []),
   ]
@@ -159,5 +164,5 @@ function always(): boolean {
 }
 
 function countsOf(preview: ChangePreviewJson | undefined): Counts {
-  return { swarms: 0, peers: 0, deletedEntries: 0, incomplete: false, ...preview }
+  return { swarms: 0, peers: 0, deletedEntries: 0, incomplete: false, uncheckedBrowsers: 0, ...preview }
 }

@@ -42,7 +42,8 @@ export function confirmingClient(
     const warning = describeConsequences(name, json, preview).join(' ')
     if (warning === '' || (preview === undefined && confirmedWarnings.has(warning))) return
     warn(warning)
-    const affectsSwarms = preview !== undefined && (preview.swarms > 0 || preview.incomplete)
+    const affectsSwarms =
+      preview !== undefined && (preview.swarms + preview.uncheckedBrowsers > 0 || preview.incomplete)
     if (!isConfirmed && !(ask === null ? !affectsSwarms : await ask()))
       throw new ExitError(`the change was not made${ask === null ? '; add --yes to confirm it' : ''}`)
     confirmedWarnings.add(warning)

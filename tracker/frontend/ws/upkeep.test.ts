@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { announceCount } from '../../announce/fixtures/counts.ts'
+import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { APPLIED, REFUSED } from '../../threads/outcome.ts'
 import { answerTo, FakeClient, Fixture, offers } from './fixtures/tracker.ts'
 import { SHORT_WEB_INTERVALS_PER_SECOND, ShortIntervalBudget } from './peers/intervals.ts'
@@ -102,6 +103,22 @@ test('a join that was served before its commit is stored although that commit fa
   w.advanceSeconds(2)
   assert.deepEqual(w.swarmCounts, [0, 9])
 })
+
+for (const [change, takeBack] of [
+  [{ denyClients: 'ann' }, { denyClients: '' }],
+  [{ passkeys: 'required' }, { passkeys: 'off' }],
+] as const)
+  test(`a browser that ${Object.keys(change)} has removed returns with its next accepted announce`, (t) => {
+    const w = new Fixture(t)
+    const ann = new FakeClient()
+    w.announce(ann, 'ann')
+    w.replica.applyEntry(settingsEntry(change))
+    w.advanceSeconds(2)
+    assert.equal(w.replica.store.peerCount, 0)
+    w.replica.applyEntry(settingsEntry(takeBack))
+    w.announce(ann, 'ann')
+    assert.deepEqual(w.swarmCounts, [0, 1])
+  })
 
 test('the upkeep visits no idle peer before it is due, except one for the heartbeat', (t) => {
   const w = new Fixture(t)

@@ -22,7 +22,7 @@ const SERVICE = {
     settings: v.optional(v.record(text, v.unknown())),
     networks: v.optional(text),
   }),
-  response: v.object({ swarms: count, peers: count }),
+  response: v.object({ swarms: count, peers: count, uncheckedBrowsers: count }),
 }
 const TIMEOUT_MS = 5000
 
@@ -58,6 +58,11 @@ export function serveAffectedSwarms(store: Store, channels: ShardChannels | null
       ),
     )
     const sumOf = (field: keyof AffectedSwarms) => parts.reduce((sum, part) => sum + (part?.[field] ?? 0), 0)
-    return { swarms: sumOf('swarms'), peers: sumOf('peers'), incomplete: parts.includes(undefined) }
+    return {
+      swarms: sumOf('swarms'),
+      peers: sumOf('peers'),
+      uncheckedBrowsers: sumOf('uncheckedBrowsers'),
+      incomplete: parts.includes(undefined),
+    }
   }
 }

@@ -156,9 +156,13 @@ export function clearWebPeers(store: Store, e: number): void {
   store.peers6.clearPair(store.extensionRecords, e + EXTENSION.offsets.web)
 }
 
-export function hasWebPeers(store: Store, k: number): boolean {
+export function browserCountOf(store: Store, k: number): number {
   const e = store.extensionOffsetOf(k)
-  return e >= 0 && sizeOfPair(store.extensionRecords, e + EXTENSION.offsets.web) > 0
+  return e < 0 ? 0 : sizeOfPair(store.extensionRecords, e + EXTENSION.offsets.web)
+}
+
+export function hasWebPeers(store: Store, k: number): boolean {
+  return browserCountOf(store, k) > 0
 }
 
 /**

@@ -6,13 +6,13 @@ import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { keysOf } from '@skep/wire/objects.ts'
 import { identityTagForPasskey } from '../accounting/announce.ts'
 import { isSwarmHidden } from '../peers/hidden-swarms.ts'
-import { peerIdPrefixOf, webPeerSetOffset } from '../peers/web-peers.ts'
+import { browserCountOf, peerIdPrefixOf, webPeerSetOffset } from '../peers/web-peers.ts'
 import { toBytes } from '../records/record.ts'
 import { INFO_HASH_WORDS, PEER_ID_WORDS, TORRENT } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import { clientListMatcher } from '../table/client-lists.ts'
-import { DeniedNetworks } from '../table/networks.ts'
+import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from '../table/networks.ts'
 import type { Settings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 
@@ -29,7 +29,12 @@ export type SwarmSelection = {
   readonly networks?: Uint8Array | undefined
 }
 
-export type AffectedSwarms = { swarms: number; peers: number }
+export type AffectedSwarms = {
+  swarms: number
+  peers: number
+  /** All browsers, if the change may reject some by origin or address. The table has neither. */
+  uncheckedBrowsers: number
+}
 
 /** True if the peer is rejected, or null if the table does not have what decides that. */
 type PeerRule = (peer: StoredPeer) => boolean | null
@@ -49,8 +54,8 @@ const RULES_BY_SETTING: {
   hideOwnPeers: null,
   allowClients: (list) => clientRuleOf(list, false),
   denyClients: (list) => clientRuleOf(list, true),
-  // The table does not have the origin of a browser, so each one counts as rejected.
-  allowOrigins: (list) => (peer) => !!list && peer.isBrowser && null,
+  // See `mayRejectAnyBrowser`.
+  allowOrigins: () => () => false,
 }
 
 /** True if a change of these settings can reject announces. */
@@ -67,7 +72,8 @@ export function* countAffectedSwarms(
   const rules = newRulesOf(store, selection)
   const peer = new StoredPeer(store)
   if (selection.settings?.passkeys === 'required') yield* peer.loadAccounts()
-  const counts = { swarms: 0, peers: 0 }
+  const checksNoBrowser = mayRejectAnyBrowser(store, selection)
+  const counts = { swarms: 0, peers: 0, uncheckedBrowsers: 0 }
   let reads = 0
   for (const k of torrentOffsetsOf(store, selection.infoHashes)) {
     if (++reads > READS_PER_STEP) {
@@ -83,6 +89,7 @@ export function* countAffectedSwarms(
     if (rules !== null) reads += clients
     counts.swarms += Math.sign(peers)
     counts.peers += peers
+    if (checksNoBrowser) counts.uncheckedBrowsers += browserCountOf(store, k)
   }
   return counts
 }
@@ -115,6 +122,20 @@ function newRulesOf(store: Store, { settings, networks }: SwarmSelection): PeerR
   })
 }
 
+/** True if the selection denies a further network, or stops allowing an origin. */
+function mayRejectAnyBrowser(store: Store, { settings, networks }: SwarmSelection): boolean {
+  if (networks !== undefined) {
+    const denied = new Set(
+      deniedNetworksStatus(store).active ? deniedNetworks(store).map((row) => row.toHex()) : [],
+    )
+    return splitNetworks(networks).some((row) => !denied.has(row.toHex()))
+  }
+  const after = settings?.allowOrigins
+  if (!after) return false
+  const before = store.settings.allowOrigins
+  return !before || !new Set(before.split(',')).isSubsetOf(new Set(after.split(',')))
+}
+
 function clientRuleOf(list: string | undefined, rejectsListed: boolean): PeerRule {
   if (!list) return () => false
   const isListed = clientListMatcher(list)
@@ -125,7 +146,7 @@ function clientRuleOf(list: string | undefined, rejectsListed: boolean): PeerRul
 class StoredPeer {
   private readonly store: Store
   private isIpv6 = false
-  isBrowser = false
+  private isBrowser = false
   private unit = 0
   private readonly peerIdWords = new Int32Array(PEER_ID_WORDS)
   /** The identity tags of the clients with a passkey, and a word of the keys of such browsers. */

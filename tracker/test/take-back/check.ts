@@ -103,6 +103,7 @@ function names(warning: string, loss: Loss): boolean {
     peers: 1,
     deletedEntries: 1,
     incomplete: false,
+    uncheckedBrowsers: 0,
   })
   const withoutCounts = (sentences: string): string => sentences.replaceAll(/\d[\d,]* \w+/g, 'N')
   return withoutCounts(warning).includes(withoutCounts(text))

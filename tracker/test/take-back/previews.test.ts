@@ -11,8 +11,11 @@ import { sortSwarms } from '../../admin/listing/order.ts'
 import { AllSwarmsWatch } from '../../admin/listing/watch.ts'
 import { ctlCommand } from '../../commands/ctl/main.ts'
 import { scrapeAllTorrents } from '../../frontend/http/announce/scrape.ts'
+import { BatchWriter, batchEntry } from '../../swarm/entries/entry.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
+import { writeWebChangeRecord } from '../../swarm/queries/web-announce.ts'
 import { allowListGraceHoursOf, beginAllowListGrace } from '../../swarm/table/allow-list-grace.ts'
+import { KIND_PUT_PEER } from '../../swarm/table/change.ts'
 import { createTempDir } from '../fixtures/process.ts'
 import { infoHashOf, startFilledCluster } from './filled-cluster.ts'
 
@@ -50,6 +53,27 @@ test('a script cannot reject or delete live swarms without --yes, and is told ho
   assert.deepEqual([store.hasActiveAccessList, store.settings, store.peerCount], [false, settings, 48])
   assert.match(await run('settings set deny-clients=-XX'), /^0 (?!.*rejects)/s)
   assert.match(await run('passkeys revoke ada'), /^0 .*deletes the passkey.*revoked/s)
+})
+
+test('a preview says that it cannot check the origin or the address of a browser', async (t) => {
+  const { port, site } = await startFilledCluster(t)
+  const run = ctlAt(port)
+  const words = new Int32Array(24)
+  writeWebChangeRecord(words, KIND_PUT_PEER, 0, Buffer.alloc(20, '-WW'), infoHashOf(1))
+  const writer = new BatchWriter(4096)
+  writer.beginBatch(77, 1, 1)
+  writer.addChanges(0, { words, at: () => 0 }, 0, 1)
+  site.applier.apply(batchEntry(0, [writer.bytes()]))
+  for (const line of ['settings set allow-origins=https://a.example', 'access networks add 192.0.2.1'])
+    assert.match(await run(line), /^1 (?!.*This rejects).*may reject any of 1 browser.*add --yes/s)
+  assert.match(await run('settings set deny-clients=-WW'), /^1 .*rejects up to 1 peer .*Browsers leave/s)
+  await run('settings set allow-origins=https://a.example --yes')
+  assert.match(
+    await run('settings set allow-origins=https://b.example,https://a.example'),
+    /^0 (?!.*reject)/s,
+  )
+  await run('access networks add 192.0.2.0/24 --yes')
+  assert.match(await run('access networks add 192.0.2.0/24'), /^0 (?!.*reject)/s)
 })
 
 test('nothing is sent to a cluster that would apply a dry run', async (t) => {

@@ -2266,6 +2266,13 @@ export declare type ChangePreview = Message<"skep.cluster.v1.ChangePreview"> & {
    * @generated from field: bool incomplete = 4;
    */
   incomplete: boolean;
+
+  /**
+   * The browsers that a change of the origins or networks may reject. The table has neither for a browser.
+   *
+   * @generated from field: uint32 unchecked_browsers = 5;
+   */
+  uncheckedBrowsers: number;
 };
 
 /**
@@ -2299,6 +2306,13 @@ export declare type ChangePreviewJson = {
    * @generated from field: bool incomplete = 4;
    */
   incomplete?: boolean;
+
+  /**
+   * The browsers that a change of the origins or networks may reject. The table has neither for a browser.
+   *
+   * @generated from field: uint32 unchecked_browsers = 5;
+   */
+  uncheckedBrowsers?: number;
 };
 
 /**
