@@ -103,6 +103,50 @@ test('hidden swarms that share pages with allowed ones are evicted only as far a
   assert.deepEqual([swarmOf(site, ALLOWED)?.peers, site.store.readCounter('hidden_swarm_evictions')], [1, 1])
 })
 
+for (const address of ['8.0.0.1', '2001:4860::1'])
+  for (const [what, largeCount, largePeers] of [
+    ['a block of its size', 32, 2],
+    ['a whole page', 1, 40],
+  ] as const)
+    test(`a growing swarm at ${address} evicts only the one hidden swarm that holds ${what}`, () => {
+      const site = siteWith({ pages4: 3, pages6: 3, access: 128, extensions: 256, publications: 256 })
+      const small = Array.from({ length: 128 }, (_, i) => i + 1)
+      // The large swarms take the first pages, but the last torrent records.
+      for (const torrent of small) publish(site, torrent)
+      for (let torrent = 129; torrent < 129 + largeCount; torrent++) join(site, torrent, largePeers, address)
+      for (const torrent of small) join(site, torrent, 1, address)
+      allowOnly(site, ...small.filter((torrent) => torrent % 2 === 1))
+      join(site, 1, 2, address)
+      assert.deepEqual([swarmOf(site, 1)?.peers, site.store.readCounter('hidden_swarm_evictions')], [2, 1])
+    })
+
+test('a full table evicts the hidden torrents without a name or a completion first', () => {
+  const site = siteWith({ torrents: 3 })
+  publish(site, 1)
+  join(site, 2, 1)
+  site.announce({ user: null, torrent: 3, event: 'started', left: 1 })
+  allowOnly(site, ALLOWED)
+  join(site, ALLOWED, 1)
+  assert.deepEqual(
+    [1, 2, 3, ALLOWED].map((torrent) => swarmOf(site, torrent) !== null),
+    [true, true, false, true],
+  )
+})
+
+test('a hidden swarm that gives up its name keeps its peers and its count', () => {
+  const site = siteWith({ publications: 1 })
+  for (let torrent = 1; torrent <= 20; torrent++) {
+    join(site, torrent, 1)
+    publish(site, torrent)
+  }
+  allowOnly(site, ALLOWED)
+  publish(site, ALLOWED)
+  assert.deepEqual(
+    [swarmOf(site, ALLOWED)?.isNamed, swarmOf(site, 1)],
+    [true, { peers: 1, completed: 1, isNamed: false }],
+  )
+})
+
 test('a swarm that is hidden after a search for room is evicted too', () => {
   const site = siteWith({ torrents: 2 })
   allowOnly(site, 1, 2, ALLOWED)

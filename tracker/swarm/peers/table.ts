@@ -32,7 +32,7 @@ import {
   registerIdentityTag,
   unregisterIdentityTag,
 } from './dual-stack.ts'
-import { makeRoom, TABLE_PARTS } from './hidden-swarms.ts'
+import { makeRoom, peerPagesFor, TABLE_PARTS } from './hidden-swarms.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
 import { accountPeersOf } from './passkey-peers.ts'
@@ -40,7 +40,14 @@ import { isAddressShared } from './shared-address.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
 import { isUncountedSeeder, markUncountedSeeder } from './uncounted-seeders.ts'
-import { clearWebPeers, hasWebPeers, putWebPeer, removeOwner, removeStoredWebPeer } from './web-peers.ts'
+import {
+  clearWebPeers,
+  hasWebPeers,
+  putWebPeer,
+  removeOwner,
+  removeStoredWebPeer,
+  webPeerSetOffset,
+} from './web-peers.ts'
 
 const { CHANGE_ADDRESS_OFFSET, COMPLETED_EVENT_FLAG, hasIpv6, isSeeder, isWebPeer, loggedBodyOffset } = change
 const { setOf } = peerSet
@@ -125,13 +132,16 @@ export class TableWriter {
   /** Evicts hidden swarms until a peer that did not fit is stored. Returns false if it is not. */
   private putPeerAfterEvictions(k: number, words: Int32Array, at: number, body: number): boolean {
     const s = this.store
+    if (!s.hasActiveAccessList) return false
     const v6 = hasIpv6(words[at]!)
     // Free pages do not help a peer that lacks an extension record or an owner.
     if (v6 && s.extensionOffsetOf(k) < 0) return false
     if (isWebPeer(words[at]!) && ownerBitOf(s, this.batchMemberId, this.batchMemberIncarnation) === 0)
       return false
-    const part = v6 ? TABLE_PARTS.ipv6Peers : TABLE_PARTS.ipv4Peers
-    return makeRoom(s, this, part, () => this.tryPutPeer(k, words, at, body))
+    const set = isWebPeer(words[at]!)
+      ? webPeerSetOffset(s.extensionOffsetOf(k), isSeeder(words[at]!))
+      : setOf(s.pairOffsetOf(k, v6), isSeeder(words[at]!))
+    return makeRoom(s, this, peerPagesFor(s, v6, set), () => this.tryPutPeer(k, words, at, body))
   }
 
   /** Stores a publication. An existing one is replaced only by a token holder. */
@@ -503,6 +513,13 @@ export class TableWriter {
     this.beginSwarmWrite(k)
     this.freePeerSets(k)
     if (!this.store.isMarkedEmpty(k)) this.noteIfEmpty(k)
+    this.endSwarmWrite(k)
+    this.dropTorrentIfUnused(k)
+  }
+
+  dropPublication(k: number): void {
+    this.beginSwarmWrite(k)
+    freePublication(this.store, k)
     this.endSwarmWrite(k)
     this.dropTorrentIfUnused(k)
   }

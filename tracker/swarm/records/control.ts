@@ -141,8 +141,8 @@ export const CONTROL = defineRecord({
   hiddenIpv4Peers: int32,
   hiddenIpv6Peers: int32,
   hiddenInPass: defineRecord({ torrents: int32, extensions: int32, ipv4Peers: int32, ipv6Peers: int32 }),
-  /** For each part of the table, the index of the first torrent that may be hidden and hold some of it. */
-  evictionCursors: words(5),
+  /** For each search of peers/hidden-swarms.ts, the index of the first torrent that it may still find. */
+  evictionCursors: words(30),
   /** The size of the torrent index, and during a resize that of the old one (peers/torrent-index.ts). */
   indexLog2Size: int32,
   oldIndexLog2Size: int32,
