@@ -317,8 +317,7 @@ export class AnnouncePipeline {
   /** True if the complete change record at words[at] is of a leecher whose passkey may only seed. */
   isDownloadDenied(words: Int32Array, at: number): boolean {
     return (
-      this.checksCredentials &&
-      isBarredLeecher(this.options.store, words[at]!, words[at + change.CHANGE_PASSKEY_OFFSET]!)
+      this.checksCredentials && isBarredLeecher(this.options.store, words, at, at + CHANGE_INFO_HASH_OFFSET)
     )
   }
 

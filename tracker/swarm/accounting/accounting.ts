@@ -16,7 +16,7 @@ import { findCredential, isBarredLeecher } from '../credentials/credentials.ts'
 import { addUsage } from '../credentials/record-writer.ts'
 import type { Account } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
-import { HAS_PASSKEY_FLAG, hasPortZero, isWebPeer } from '../table/change.ts'
+import { HAS_PASSKEY_FLAG, hasPortZero, isWebPeer, loggedBodyOffset } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { idleBucketsOf } from './account-finder.ts'
 import type { AccountPeers } from './account-peers.ts'
@@ -66,7 +66,7 @@ export class Accounting {
     }
     if (credential === null) return this.refuse()
     const account = this.accounts.find(announce)
-    if (isBarredLeecher(this.store, header, announce.passkey)) {
+    if (isBarredLeecher(this.store, words, at, loggedBodyOffset(words, at))) {
       // The bytes of a leecher count even if it may no longer download.
       this.record(announce, credential, account, 'leaves')
       return this.refuse()

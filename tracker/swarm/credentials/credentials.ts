@@ -10,7 +10,7 @@
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord, MAX_CREDENTIAL_NAME_BYTES } from '../records/credential.ts'
 import { areWordsEqual, copyRecord, type RecordView } from '../records/record.ts'
-import { HAS_PASSKEY_FLAG, isLeave, SEEDER_FLAG } from '../table/change.ts'
+import { CHANGE_BODY, HAS_PASSKEY_FLAG, isLeave, isSeeder, isWebPeer, readUint64 } from '../table/change.ts'
 import { MAX_CREDENTIALS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import {
@@ -20,6 +20,8 @@ import {
   nameChainHeadOffset,
   passkeyHashChainHeadOffset,
 } from './credential-index.ts'
+
+const { left: LEFT, passkey: PASSKEY } = CHANGE_BODY.offsets
 
 export type CredentialKind = 'passkey' | 'key' | 'token'
 export type Role = 'reader' | 'operator' | 'admin'
@@ -103,10 +105,16 @@ export function peekCredential(store: Store, number: number): CredentialRecord |
   return record.kind !== 'free' && record.number === number >>> 0 ? record : null
 }
 
-/** True if the change record that begins with `word0` would store a leecher whose passkey may only seed. */
-export function isBarredLeecher(store: Store, word0: number, passkey: number): boolean {
-  if ((word0 & (HAS_PASSKEY_FLAG | SEEDER_FLAG)) !== HAS_PASSKEY_FLAG || isLeave(word0)) return false
-  return peekCredential(store, passkey)?.isSeedOnly === true
+/**
+ * True if the change record at words[at], whose body is at words[body], is of a leecher whose passkey may
+ * only seed.
+ */
+export function isBarredLeecher(store: Store, words: Int32Array, at: number, body: number): boolean {
+  const word0 = words[at]!
+  if ((word0 & HAS_PASSKEY_FLAG) === 0 || isLeave(word0)) return false
+  // A browser's first connection decides whether it is stored as a seeder, but each reports its own `left`.
+  const isSeeding = isSeeder(word0) && (!isWebPeer(word0) || readUint64(words, body + LEFT) === 0)
+  return !isSeeding && peekCredential(store, words[body + PASSKEY]!)?.isSeedOnly === true
 }
 
 /** Returns the only slot that can hold the credential with this number. */

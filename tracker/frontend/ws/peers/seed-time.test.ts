@@ -5,8 +5,15 @@ import { type TestContext, test } from 'node:test'
 import { encodePasskey } from '../../../announce/auth/passkey.ts'
 import { TransferFeed } from '../../../swarm/accounting/feed.ts'
 import { addCredentialEntry } from '../../../swarm/credentials/credential-entry.ts'
-import { findCredentialByName, readSigningKeys } from '../../../swarm/credentials/credentials.ts'
+import {
+  findCredentialByName,
+  readSigningKeys,
+  slotOfNumber,
+} from '../../../swarm/credentials/credentials.ts'
+import { changeCredentials, writeCredential } from '../../../swarm/credentials/record-writer.ts'
 import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
+import { CREDENTIAL } from '../../../swarm/records/credential.ts'
+import { copyRecord } from '../../../swarm/records/record.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import { FakeClient, Fixture, INFO_HASH } from '../fixtures/tracker.ts'
 
@@ -31,6 +38,15 @@ class Site extends Fixture {
     const client = new FakeClient()
     client.credential.parsePasskeyText(text, 0, text.length)
     return client
+  }
+
+  barFromDownloading(name: string): void {
+    const { store } = this.replica
+    const slot = slotOfNumber(findCredentialByName(store, 'passkey', name)!.number)
+    const credential = CREDENTIAL.create()
+    copyRecord(store.credentials.peek(slot), credential)
+    credential.isSeedOnly = true
+    changeCredentials(store, () => writeCredential(store, slot, credential))
   }
 
   /** Each client announces the same peer ID with its `left`, after each interval of this time. */
@@ -89,6 +105,15 @@ test('a second connection that has bytes left earns no seed time', (t) => {
   site.tracker.onClientClosed(ada)
   site.tracker.onClientClosed(bob)
   assert.equal(site.finalSeedMinutesOf('bob'), 0)
+})
+
+test("a passkey that may only seed cannot download as a seeder's second connection", (t) => {
+  const [site] = startSeeding(t)
+  const bob = site.connect('bob')
+  site.barFromDownloading('bob')
+  const failures = [5, 0].map((left) => 'failure reason' in site.announce(bob, 'ann', { left })[0]!)
+  site.advanceSeconds(2)
+  assert.deepEqual([failures, site.replica.store.peerCount], [[true, false], 1])
 })
 
 for (const end of ['falls silent', 'closes its socket', 'closes its socket after a denial'])
