@@ -29,6 +29,11 @@ export class Handshakes {
     this.add({ otherPeerId: from, offerId, viaMember, endsAtMs: nowMs + ANSWER_TIMEOUT_MS }, nowMs)
   }
 
+  /** Records an offer that the peer receives through another replica, which also gets the answer. */
+  recordOfferElsewhere(from: string, nowMs: number): void {
+    this.recordReceivedOffer(from, '', 0, nowMs)
+  }
+
   recordRelayedOffer(to: string, nowMs: number): void {
     this.add({ otherPeerId: to, offerId: null, viaMember: 0, endsAtMs: nowMs + RELAY_TIMEOUT_MS }, nowMs)
   }

@@ -8,21 +8,24 @@ import * as v from 'valibot'
 /** A body is sent at once when it has this many characters. */
 const FULL_BODY_LENGTH = 32 * 1024
 
-/** A WebRTC offer or answer on its way to a browser. IDs and hashes have 20 Latin-1 characters. */
+/**
+ * A WebRTC offer or answer on its way to a browser, or the notice that an offer takes another way. IDs and
+ * hashes have 20 Latin-1 characters.
+ */
 export type Signal = {
-  readonly type: 'offer' | 'answer'
+  readonly type: 'offer' | 'answer' | 'notice'
   readonly infoHash: string
   readonly from: string
   readonly to: string
   readonly offerId: string
-  /** The WebSocket message. */
+  /** The WebSocket message, or '' in a notice. */
   readonly message: string
 }
 
 const fieldsSchema = v.pipe(
   text,
   v.parseJson(),
-  v.tuple([v.picklist(['offer', 'answer']), text, text, text, text]),
+  v.tuple([v.picklist(['offer', 'answer', 'notice']), text, text, text, text]),
 )
 
 /** Returns the signals of a body. It leaves out malformed ones. */

@@ -24,7 +24,10 @@ function replicaOfCluster(t: TestContext): Fixture {
 }
 
 function takeRelayed(w: Fixture) {
-  return w.relayedMessages.splice(0).flatMap(({ body }) => decodeRelayBody(body))
+  return w.relayedMessages
+    .splice(0)
+    .flatMap(({ body }) => decodeRelayBody(body))
+    .filter(({ type }) => type !== 'notice')
 }
 
 function receiveOffer(w: Fixture, from: string, to: string): void {
@@ -68,6 +71,27 @@ test('of two offers that cross between replicas, exactly one is delivered', (t) 
     return client.takeReceived().length
   })
   assert.deepEqual(deliveredCounts, [0, 1])
+})
+
+test("the recipient's other replicas hear of an offer, and hold back one that would cross it", (t) => {
+  const [first, second] = [replicaOfCluster(t), replicaOfCluster(t)].map((w) => {
+    const [ann, bob] = [new FakeClient(), new FakeClient()]
+    w.announce(ann, 'ann')
+    w.announce(bob, 'bob')
+    for (const name of ['ann', 'bob']) w.addRemotePeer(name)
+    return { w, ann, bob }
+  })
+  first!.w.announce(first!.ann, 'ann', offers('1'))
+  assert.equal(first!.bob.takeReceived().length, 1)
+  const { w, ann, bob } = second!
+  for (const { body } of first!.w.relayedMessages)
+    w.tracker.signals.receiveRelayed(body, OTHER_MEMBER_ID, w.nowMs)
+  assert.deepEqual(bob.received, [])
+  w.announce(bob, 'bob', offers('2'))
+  assert.deepEqual([ann.takeReceived().length, w.counts.offersCrossing], [0, 1])
+  w.advanceSeconds(8)
+  w.announce(bob, 'bob', offers('3'))
+  assert.equal(ann.takeReceived().length, 1)
 })
 
 test("an offer uses the recipient's socket on its own replica only if that has the first one's address", (t) => {

@@ -2,7 +2,8 @@
 // counts each one that it does not deliver, by reason. It has no sockets or timers.
 //
 // Every member of a swarm knows the others' peer IDs. An offer therefore goes to the socket that announced
-// the ID first, or to one from the same address. An answer returns the way that its offer came.
+// the ID first, or to one from the same address. An answer returns the way that its offer came. A page that
+// lists several replicas sends offers through each, so all of them get a notice of an offer to that page.
 
 import { encodeForwardedSignal, type Offer } from '@skep/wire/tracker/web-tracker.ts'
 import type { OfferRecipient, WebAnnouncer } from '../../../swarm/queries/web-announce.ts'
@@ -68,6 +69,8 @@ export class SignalRouter {
     const relayVia = (member: number): boolean => {
       if (!this.tryRelay(member, offer)) return false
       sender?.handshakes.recordRelayedOffer(offer.to, nowMs)
+      peer?.handshakes.recordOfferElsewhere(offer.from, nowMs)
+      this.sendNotices(offer, recipient, member)
       return true
     }
     const firstMember = announcer.otherMembersOf(recipient.firstOwnerBit)[0]
@@ -75,8 +78,16 @@ export class SignalRouter {
       firstMember !== undefined && !(peer && announcer.isAtAddress(recipient, peer.connections[0]!.from))
     if (mustUseFirst && relayVia(firstMember)) return null
     const failure = peer === undefined ? 'offersUnreachable' : this.deliverOffer(peer, offer, 0, nowMs)
+    if (failure === null) this.sendNotices(offer, recipient, 0)
     if (failure !== 'offersUnreachable') return failure
     return announcer.otherMembersOf(recipient.ownerMask).some(relayVia) ? null : failure
+  }
+
+  /** Tells the recipient's other replicas of an offer, except the one that it was relayed to. */
+  private sendNotices(offer: Signal, { ownerMask }: OfferRecipient, viaMember: number): void {
+    const { announcer, relay } = this.options
+    for (const member of announcer.otherMembersOf(ownerMask))
+      if (member !== viaMember) relay.tryAdd(member, { ...offer, type: 'notice', message: '' })
   }
 
   private deliverOffer(peer: WebPeer, offer: Signal, viaMember: number, nowMs: number): OfferFailure | null {
@@ -121,8 +132,12 @@ export class SignalRouter {
   receiveRelayed(body: string, member: number, nowMs: number): void {
     const { counts, registry, onMissingPeer } = this.options
     for (const signal of decodeRelayBody(body)) {
-      counts.relaysReceived++
       const peer = registry.get(signal.infoHash + signal.to)
+      if (signal.type === 'notice') {
+        peer?.handshakes.recordOfferElsewhere(signal.from, nowMs)
+        continue
+      }
+      counts.relaysReceived++
       if (peer === undefined) onMissingPeer(signal.infoHash + signal.to)
       if (signal.type === 'offer') {
         const failure =
@@ -135,11 +150,18 @@ export class SignalRouter {
   /** Counts the signals of a body that the link to another member has dropped. */
   countDropped(body: string): void {
     for (const { type } of decodeRelayBody(body))
-      this.options.counts[type === 'offer' ? 'offersLostInRelay' : 'answersUndelivered']++
+      if (type !== 'notice')
+        this.options.counts[type === 'offer' ? 'offersLostInRelay' : 'answersUndelivered']++
   }
 }
 
-function signalOf(type: Signal['type'], infoHash: string, from: string, to: string, offer: Offer): Signal {
+function signalOf(
+  type: 'offer' | 'answer',
+  infoHash: string,
+  from: string,
+  to: string,
+  offer: Offer,
+): Signal {
   const message = encodeForwardedSignal(type, infoHash, from, offer)
   return { type, infoHash, from, to, offerId: offer.id, message }
 }
