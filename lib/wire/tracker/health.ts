@@ -181,6 +181,13 @@ export function isTableFault(fault: string): boolean {
   return /^(table|accounting)_/.test(fault)
 }
 
+/**
+ * True if a replica commits changes as usual, as far as its fault shows. It may lack room for new clients.
+ */
+export function lacksAtMostRoom({ fault = '' }: ReplicaState): boolean {
+  return !failsRequests({ fault }) || isTableFault(fault) || fault === 'websockets_full'
+}
+
 /** Returns how many voters may fail in addition to `failed`. It is negative without a quorum. */
 export function spareVotersOf(replicas: readonly ReplicaState[], failed: readonly ReplicaState[]): number {
   const voters = replicas.filter(({ voter }) => voter)

@@ -3,7 +3,7 @@
 // that are about to refuse clients.
 
 import { mapValues } from '@skep/wire/objects.ts'
-import { failsRequests, isTableFault, type ReplicaFault } from '@skep/wire/tracker/health.ts'
+import { lacksAtMostRoom, type ReplicaFault } from '@skep/wire/tracker/health.ts'
 import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
@@ -135,12 +135,7 @@ export class ResultMeter {
       hasSenderNearShare: this.joinsNearShare.hasRisen,
       wasStalled: this.isStalled,
     })
-    const hasHealthyMember = status.members.some(
-      (m) =>
-        !m.isLocalReplica &&
-        m.serving &&
-        (!failsRequests(m) || isTableFault(m.fault) || m.fault === 'websockets_full'),
-    )
+    const hasHealthyMember = status.members.some((m) => !m.isLocalReplica && m.serving && lacksAtMostRoom(m))
     this.isStalled = isCommitOverdue(status) || (this.hasDiskFault && hasHealthyMember)
   }
 }

@@ -8,7 +8,7 @@ import { statfs } from 'node:fs/promises'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { mapValues } from '@skep/wire/objects.ts'
-import { HEALTH_MESSAGES, isTableFault } from '@skep/wire/tracker/health.ts'
+import { HEALTH_MESSAGES, isTableFault, lacksAtMostRoom } from '@skep/wire/tracker/health.ts'
 import { HISTORY_PERIODS, type HistoryPeriod } from '@skep/wire/tracker/history.ts'
 import { totalOf } from '../../announce/counts.ts'
 import { SHORT_INTERVAL_LOAD_FRACTION } from '../../announce/ratelimit/lonely-peers.ts'
@@ -206,8 +206,7 @@ export function startTicker(sources: StatsSources) {
     if (silentMs === 0) statusReadAtMs = monotonicMs()
     // After a freeze of the whole process, the last status is much older than the overdue read.
     const isOutdated = monotonicMs() - statusReadAtMs > status.requestTimeoutMs
-    const mayHideStall = ['', 'websockets_full'].includes(results.fault) || isTableFault(results.fault)
-    const fault = isOutdated && mayHideStall ? 'commits_stalled' : reportedFault()
+    const fault = isOutdated && lacksAtMostRoom(results) ? 'commits_stalled' : reportedFault()
     return {
       ...status,
       silentMs,
