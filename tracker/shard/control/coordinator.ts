@@ -30,11 +30,15 @@ const SHED_AFTER_MS = 30_000
 /** How long a shard must need more, or fewer, read replicas before their number changes. */
 const ADD_READ_REPLICA_AFTER_MS = 10_000
 const DROP_READ_REPLICA_AFTER_MS = 300_000
+/** Maximum number of changes of the topology that run or wait. */
+const MAX_PENDING_CHANGES = 256
+/** A change that has waited this long is dropped, because its caller is about to time out (encoding.ts). */
+const MAX_CHANGE_WAIT_MS = 30_000
 
 export class Coordinator {
   private readonly node: ShardNode
-  /** Runs the changes of the topology one at a time. */
-  private readonly exclusively = limitConcurrency(1)
+  private readonly oneAtATime = limitConcurrency(1)
+  private pendingChangeCount = 0
   /** The time since which each condition of the load review has held. */
   private conditionsSinceMs = new Map<string, number>()
 
@@ -227,6 +231,26 @@ export class Coordinator {
       }
     }
     plan.assertPlanFits(topology.plan, owners, new Map(await Promise.all(Array.from(involved, measure))))
+  }
+
+  /** Runs a change of the topology after the earlier ones. Rejects if they are too many or take too long. */
+  private async exclusively(change: () => Promise<void>): Promise<void> {
+    const { host } = this.node
+    const busyError = (reason: string) =>
+      new ShardRequestError('unavailable', `${reason}; check skep ctl shards and try again`)
+    if (this.pendingChangeCount >= MAX_PENDING_CHANGES)
+      throw busyError(`${MAX_PENDING_CHANGES} changes of the shards already wait`)
+    const deadlineMs = host.nowMs() + MAX_CHANGE_WAIT_MS
+    this.pendingChangeCount++
+    try {
+      await this.oneAtATime(async () => {
+        if (host.nowMs() > deadlineMs)
+          throw busyError(`earlier changes of the shards took over ${MAX_CHANGE_WAIT_MS / 1000} s`)
+        await change()
+      })
+    } finally {
+      this.pendingChangeCount--
+    }
   }
 
   private changeTopology(...change: Parameters<Coordinator['commitTopology']>): Promise<void> {

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { readLiveTable } from '../../replica-thread/backup.ts'
+import type { AdminRequest } from '../../shard/control/calls.ts'
 import { backupOf, bytesOfBackup, mergedBackupOf, restoredTable } from '../../swarm/backup/fixtures/backup.ts'
 import { ConnectionIds } from '../../swarm/credentials/connection-id.ts'
 import * as credentialEntries from '../../swarm/credentials/credential-entry.ts'
@@ -312,4 +313,28 @@ test('a hybrid torrent moves without a timeout when both of its shards grow mean
   await scenario.change({ action: 'hybrids', isRemoval: false, pairs })
   assert.equal(scenario.first.learner.store.capacity.memoryMiB, 2)
   assert.doesNotMatch(scenario.logLines.join('\n'), /no response/)
+})
+
+test('requests that pile up behind a slow one are limited, and none runs after its caller gave up', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  await scenario.register(2)
+  const pairs = [...scenario.infoHashIn(0), ...scenario.infoHashIn(1)]
+  scenario.cut(second)
+  const controller = scenario.first.leader!.controller!
+  const send = (body: AdminRequest) =>
+    controller.handleCall({ method: 'admin', body, shard: 0, clusterId: '' }, new Uint8Array())
+  const messages: string[] = []
+  const requests = Array.from(
+    { length: 300 },
+    (): AdminRequest => ({ action: 'hybrids', isRemoval: false, pairs }),
+  )
+  requests[10] = { action: 'cancel', reason: 'too late' }
+  for (const request of requests)
+    void send(request).then((response) => messages.push(JSON.stringify(response)))
+  const startMs = scenario.clock.now()
+  await scenario.until(() => messages.length === requests.length)
+  assert.ok(scenario.clock.now() - startMs < 60_000)
+  assert.match(messages[0]!, /changes of the shards already wait/)
+  assert.equal(scenario.routes.topology()!.pauseReason, '')
 })
