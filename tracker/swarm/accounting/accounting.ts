@@ -137,6 +137,7 @@ export class Accounting {
     const { store } = this
     const credit = this.ledger.record(announce, account !== null)
     if (credit.ignoredBecause === 'full') store.incrementCounter('accounts_refused_full')
+    if (credit.ignoredBecause === 'too many sessions') store.incrementCounter('sessions_refused_per_peer_id')
     if (credit.ignoredBecause === 'implausible') store.incrementCounter('implausible_byte_counts')
     const isRepeat =
       account === null

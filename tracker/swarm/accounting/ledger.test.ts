@@ -344,13 +344,14 @@ test("a passkey's share of the sessions is a share of the memory limit", () => {
   assert.ok(site.store.bytesInUse < memoryBytes / 4, `${site.store.bytesInUse} bytes`)
 })
 
-test('a peer ID with too many sessions does not count as a full table', () => {
+test('a peer ID with too many sessions is counted, but not as a full table', () => {
   const site = new TestSite()
   for (let key = 1; key <= 40; key++) site.announce({ key }, START)
   assert.deepEqual(
     [site.store.sessions.state.count, site.store.readCounter('accounts_refused_full')],
     [32, 0],
   )
+  assert.equal(site.store.readCounter('sessions_refused_per_peer_id'), 8)
 })
 
 test('lowering the maximum interval keeps the sessions of waiting clients, although space is short', () => {
