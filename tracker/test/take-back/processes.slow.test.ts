@@ -3,10 +3,11 @@
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { until } from '@skep/testing/harness/wait.ts'
 import { encodeBackup, openBackupFile, writeBackup } from '../../replica-thread/backup-file.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { createTempDir } from '../fixtures/process.ts'
-import { TestDeployment } from '../fixtures/shard-counts.ts'
+import { TestDeployment, WAIT_MS } from '../fixtures/shard-counts.ts'
 import { type Case, type CheckedCluster, checkCase } from './check.ts'
 import { startFilledCluster } from './filled-cluster.ts'
 import { PROCESS_CASES } from './process-cases.ts'
@@ -35,14 +36,19 @@ test('changes can be taken back with shards and after a restore', async (t) => {
     },
     settle: () => sleep(SETTLE_MS),
     async visibleSwarms() {
-      const response = await fetch(
-        `http://127.0.0.1:${d.firstReplica.httpPort}/skep.tracker.v1.Tracker/ListSwarms`,
-        {
-          method: 'POST',
-          headers: { 'content-type': 'application/json', authorization: `Bearer ${token}` },
-          body: '{}',
-        },
-      )
+      const list = async () => {
+        const response = await fetch(
+          `http://127.0.0.1:${d.firstReplica.httpPort}/skep.tracker.v1.Tracker/ListSwarms`,
+          {
+            method: 'POST',
+            headers: { 'content-type': 'application/json', authorization: `Bearer ${token}` },
+            body: '{}',
+          },
+        )
+        return response.ok && response
+      }
+      // A shard is unavailable for a moment after a change of its leader.
+      const response = await until('the swarms are listed', WAIT_MS, list)
       const { swarms = [] } = (await response.json()) as { swarms?: { infoHash: string; seeders?: number }[] }
       return new Set(swarms.filter(({ seeders }) => seeders).map(({ infoHash }) => infoHash))
     },
