@@ -337,8 +337,8 @@ export const clusterEs: ClusterMessages = {
       `Esto rechaza hasta ${countOf(peers, 'par', 'pares')} en ${countOf(swarms, 'enjambre activo', 'enjambres activos')}. ` +
       'Los navegadores salen de sus enjambres en segundos y los demás pares caducan como siempre.',
     mayRejectBrowsers: ({ uncheckedBrowsers }) =>
-      `Esto puede rechazar hasta ${countOf(uncheckedBrowsers, 'par de navegador', 'pares de navegador')}, ` +
-      'cuyos orígenes y direcciones no se pueden comprobar antes. Los rechazados se desconectan.',
+      `Esto puede rechazar hasta ${countOf(uncheckedBrowsers, 'par de navegador', 'pares de navegador')}. ` +
+      'El origen y la dirección de un navegador no se pueden comprobar antes. Los rechazados salen en segundos.',
     incomplete: 'No se contaron todos los shards, así que puede afectar a más enjambres.',
   },
   changeCanceled: 'No se cambió nada.',

@@ -46,8 +46,8 @@ export const CONSEQUENCE_MESSAGES = {
     `This rejects up to ${formatCount(peers, 'peer')} in ${formatCount(swarms, 'live swarm')}. ` +
     'Browsers leave their swarms within seconds, and other peers expire as usual.',
   mayRejectBrowsers: ({ uncheckedBrowsers }: Counts) =>
-    `This may reject any of ${formatCount(uncheckedBrowsers, 'browser peer')}, ` +
-    'whose origins and addresses cannot be checked beforehand. Rejected ones are disconnected.',
+    `This may reject up to ${formatCount(uncheckedBrowsers, 'browser peer')}. ` +
+    'Origins and addresses of browsers cannot be checked beforehand. Rejected browsers leave within seconds.',
   incomplete: 'Not all shards were counted, so more swarms may be affected.',
 }
 

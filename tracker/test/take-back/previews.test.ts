@@ -65,7 +65,7 @@ test('a preview says that it cannot check the origin or the address of a browser
   writer.addChanges(0, { words, at: () => 0 }, 0, 1)
   site.applier.apply(batchEntry(0, [writer.bytes()]))
   for (const line of ['settings set allow-origins=https://a.example', 'access networks add 192.0.2.1'])
-    assert.match(await run(line), /^1 (?!.*This rejects).*may reject any of 1 browser.*add --yes/s)
+    assert.match(await run(line), /^1 (?!.*This rejects).*may reject up to 1 browser.*add --yes/s)
   assert.match(await run('settings set deny-clients=-WW'), /^1 .*rejects up to 1 peer .*Browsers leave/s)
   await run('settings set allow-origins=https://a.example --yes')
   assert.match(
