@@ -167,7 +167,7 @@ export function isOutOfService({ serving, diskFailing = false }: ReplicaState): 
 }
 
 /** True if the replica fails requests through no fault of their clients. */
-export function failsRequests({ fault = '' }: ReplicaState): boolean {
+function failsRequests({ fault = '' }: ReplicaState): boolean {
   return fault !== '' && !Object.hasOwn(WARNING_MESSAGES, fault)
 }
 
