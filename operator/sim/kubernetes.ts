@@ -5,6 +5,7 @@
 import { hkdfSync } from 'node:crypto'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { networkKeyId } from '@skep/wire/crypto/network-key.ts'
+import { memoryTooSmallMessage } from '@skep/wire/tracker/table-memory.ts'
 import {
   CLUSTER_NAME_LABEL,
   COMPONENT_LABEL,
@@ -18,12 +19,15 @@ import { claimTemplateOf } from '../resources/statefulset.ts'
 import type { ApiServer, JsonObject, StoredObject } from './api-server.ts'
 import { isPodReady } from './invariants.ts'
 import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
+import * as replicaPod from './replica-pod.ts'
+import { MISSING } from './spec-fields.ts'
 
 type OwnerReference = NonNullable<StoredObject['metadata']['ownerReferences']>[number]
 type SimulatedNode = { isUp: boolean; failedAtMs: number }
 type SimulatedContainer = {
   nextStartAtMs: number
-  exitCode: number | null
+  lastExit: { exitCode: number; message?: string } | null
+  hasStarted: boolean
   stopAtMs: number | null
   /** Time at which the container next reads the network keys from its mounted Secret. */
   nextSecretReloadAtMs: number
@@ -49,6 +53,8 @@ export class SimulatedKubernetes {
   private readonly keyIdsByNetworkKey = new Map<string, string>()
   /** True if a volume is bound to the node where it was first used. */
   readonly hasNodeLocalVolumes: boolean
+  /** True if only the volumes record the size of the table, so that a replica must fail to reveal it. */
+  isTableSizeUnknowable = false
   nowMs = 0
 
   constructor(server: ApiServer, group: RaftGroup, random: Random, nodes: number) {
@@ -126,7 +132,7 @@ export class SimulatedKubernetes {
   killProcess(pod: StoredObject, exitCode: number): void {
     this.raftGroup.processesByPodUid.delete(pod.metadata.uid!)
     const c = this.containersByPodUid.get(pod.metadata.uid!)
-    if (c !== undefined) Object.assign(c, { exitCode, nextStartAtMs: this.nowMs + 1000 })
+    if (c !== undefined) Object.assign(c, { lastExit: { exitCode }, nextStartAtMs: this.nowMs + 1000 })
   }
 
   private syncStatefulSets(): void {
@@ -182,7 +188,7 @@ export class SimulatedKubernetes {
 
   private createPod(owner: OwnerReference, name: string, revision: string, template: JsonObject): void {
     const { metadata, spec } = template as { metadata: { labels: Record<string, string> }; spec: JsonObject }
-    const containers = spec.containers as { image: string; args: string[] }[]
+    if (replicaPod.podCreationErrorOf(spec) !== '') return
     this.apiServer.create({
       apiVersion: 'v1',
       kind: 'Pod',
@@ -192,7 +198,7 @@ export class SimulatedKubernetes {
         labels: { ...metadata.labels, 'controller-revision-hash': revision },
         ownerReferences: [owner],
       },
-      spec: { image: containers[0]!.image, args: containers[0]!.args },
+      spec,
       status: { phase: 'Pending' },
     })
   }
@@ -210,6 +216,7 @@ export class SimulatedKubernetes {
       const fits = free.filter((n) => !this.hasNodeLocalVolumes || bound === undefined || bound === n)
       const isBlocked =
         claim?.spec?.storageClassName === MISSING_STORAGE_CLASS ||
+        !replicaPod.fitsOnNodes(pod) ||
         this.startFailures.get(pod.metadata.name) === 'Unschedulable'
       if (
         claim === null ||
@@ -235,7 +242,8 @@ export class SimulatedKubernetes {
       })
       this.containersByPodUid.set(pod.metadata.uid!, {
         nextStartAtMs: this.nowMs + this.random.between(300, 3000),
-        exitCode: null,
+        lastExit: null,
+        hasStarted: false,
         stopAtMs: null,
         nextSecretReloadAtMs: 0,
       })
@@ -284,7 +292,7 @@ export class SimulatedKubernetes {
       if (this.nowMs >= c.nextStartAtMs) this.startContainer(pod, c)
       return
     }
-    if (this.nowMs >= c.nextSecretReloadAtMs) this.reloadMountedNetworkKeys(process, c)
+    if (this.nowMs >= c.nextSecretReloadAtMs) this.reloadMountedNetworkKeys(pod, process, c)
     this.setReadiness(pod, this.raftGroup.isProcessReady(process, this.nowMs))
   }
 
@@ -317,14 +325,14 @@ export class SimulatedKubernetes {
 
   private startContainer(pod: StoredObject, c: SimulatedContainer): void {
     const { name, uid } = pod.metadata
-    const image = (pod.spec as { image: string }).image
+    const image = replicaPod.trackerContainerOf(pod).image!
     const waiting = (reason: string): void => {
       c.nextStartAtMs = this.nowMs + 5000
       const containerStatuses = [
         {
           name: 'tracker',
           state: { waiting: { reason } },
-          ...(c.exitCode === null ? {} : { lastState: { terminated: { exitCode: c.exitCode } } }),
+          ...(c.lastExit && { lastState: { terminated: c.lastExit } }),
         },
       ]
       this.apiServer.updateObject(this.apiServer.get('Pod', 'n', name)!, {
@@ -335,27 +343,30 @@ export class SimulatedKubernetes {
       waiting('ImagePullBackOff')
       return
     }
-    const set = pod.metadata.labels![CLUSTER_NAME_LABEL]!
-    const config = this.apiServer.get('ConfigMap', 'n', `${set}-config`)
     const claim = this.volumeClaimOfPod(pod)
-    if (config === null || this.networkKeyIdsInSecret().length === 0 || claim === null) {
+    if (!replicaPod.canMountVolumes(this.apiServer, pod) || claim === null) {
       waiting('ContainerCreating')
       return
     }
-    const options = config.data?.[`${name}.json`]
-    if (options === undefined || this.startFailures.has(name)) {
-      c.exitCode = 64
+    const options = replicaPod.trackerOptionsOf(this.apiServer, pod)
+    const error = options === null ? 'no configuration file' : this.startupErrorOf(pod, options, c)
+    if (options === null || error !== '') {
+      c.lastExit = { exitCode: 64, message: error }
       waiting('CrashLoopBackOff')
       return
     }
+    const { memoryMiB, fittingMiB } = replicaPod.memoryOf(pod, options)
+    c.hasStarted = true
     this.raftGroup.processesByPodUid.set(uid!, {
       podName: name,
       podUid: uid!,
       claimUid: claim.metadata.uid!,
       startedAtMs: this.nowMs,
       isReachable: true,
-      mayBootstrapCluster: 'initial-members' in (JSON.parse(options) as JsonObject),
-      networkKeys: { keyIds: this.networkKeyIdsInSecret() },
+      mayBootstrapCluster: 'initial-members' in options,
+      networkKeys: { keyIds: this.networkKeyIdsInSecret(pod) },
+      memoryMiB,
+      offeredMiB: memoryMiB > fittingMiB ? 0 : memoryMiB,
       skepVersion: image.split(':').at(-1)!,
       isDraining: false,
     })
@@ -366,18 +377,31 @@ export class SimulatedKubernetes {
     })
   }
 
+  /** Returns the error with which the tracker exits at startup, or ''. Reports those the operator causes. */
+  private startupErrorOf(pod: StoredObject, options: JsonObject, c: SimulatedContainer): string {
+    const { raftGroup } = this
+    const { name } = pod.metadata
+    const { memoryMiB, fittingMiB } = replicaPod.memoryOf(pod, options)
+    const givenMiB = Math.min(memoryMiB, fittingMiB)
+    if (givenMiB < raftGroup.tableMiB && !this.isTableSizeUnknowable)
+      raftGroup.invariantViolation = `${name} has room for ${givenMiB} MiB, but the table has ${raftGroup.tableMiB} MiB`
+    if (c.hasStarted && (MISSING in options || !replicaPod.listensOnContainerPorts(pod, options)))
+      raftGroup.invariantViolation = `${name} restarts with options that are meant for another pod template`
+    if (memoryMiB < raftGroup.tableMiB) return memoryTooSmallMessage(memoryMiB, raftGroup.tableMiB)
+    return MISSING in options || this.startFailures.has(name) ? 'unknown option' : ''
+  }
+
   /** Refreshes the mounted Secret, which the kubelet does within about a minute. */
-  private reloadMountedNetworkKeys(process: ReplicaProcess, c: SimulatedContainer): void {
-    const names = this.networkKeyIdsInSecret()
+  private reloadMountedNetworkKeys(pod: StoredObject, process: ReplicaProcess, c: SimulatedContainer): void {
+    const names = this.networkKeyIdsInSecret(pod)
     // Keep the old network keys if the Secret was deleted, because the kubelet leaves mounted files in place.
     if (names.length > 0) process.networkKeys.keyIds = names
     process.hasMissedSecretReload = false
     c.nextSecretReloadAtMs = this.nowMs + this.random.between(1000, 60_000)
   }
 
-  private networkKeyIdsInSecret(): string[] {
-    const secret = this.apiServer.list('Secret')[0]
-    const data = Object.values(secret?.data ?? {})[0] ?? ''
+  private networkKeyIdsInSecret(pod: StoredObject): string[] {
+    const [data = ''] = replicaPod.secretFilesOf(this.apiServer, pod, 'key')
     return atob(data)
       .split('\n')
       .filter((line) => line !== '')

@@ -29,6 +29,7 @@ import {
 import { type InvariantChecker, isPodReady } from './invariants.ts'
 import type { SimulatedKubernetes } from './kubernetes.ts'
 import type { RaftGroup, ReplicaProcess } from './raft-group.ts'
+import { podCreationErrorOf } from './replica-pod.ts'
 
 export type SimEnvironment = {
   readonly apiServer: ApiServer
@@ -164,7 +165,7 @@ function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCach
         invariants.checkBeforeDelete('Pod', pod, { uid })
         apiServer.delete('Pod', namespace, pod, { uid })
       }),
-    readCreationError: () => Promise.resolve(''),
+    readCreationError: async ({ spec }) => podCreationErrorOf((spec?.template as KubeObject)?.spec ?? {}),
     recordEvent: () => Promise.resolve(),
   }
 }

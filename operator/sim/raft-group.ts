@@ -27,6 +27,9 @@ export type ReplicaProcess = {
   readonly mayBootstrapCluster: boolean
   readonly networkKeys: { keyIds: readonly string[] }
   readonly skepVersion: string
+  readonly memoryMiB: number
+  /** The size to which the process agrees to grow the table, or 0 for none. */
+  readonly offeredMiB: number
   isDraining: boolean
 }
 
@@ -58,6 +61,8 @@ export class RaftGroup {
   lastLogIndex = 0
   /** Highest index acknowledged to clients. Entries up to it must never be lost. */
   lastAcknowledgedIndex = 0
+  /** The memory that the swarm table needs at every member. It never shrinks. */
+  tableMiB = 0
   pendingMembershipChange: PendingMembershipChange | null = null
   invariantViolation: string | null = null
   /** Number of clusters bootstrapped so far. More than one violates an invariant. */
@@ -110,6 +115,7 @@ export class RaftGroup {
     const leader = this.liveProcessOfMember(this.leaderId, nowMs)
     if (leader === null) return
     this.appendAndReplicateEntries(nowMs)
+    this.growTable(nowMs)
     if (
       this.pendingMembershipChange !== null &&
       nowMs >= this.pendingMembershipChange.earliestCommitAtMs &&
@@ -120,6 +126,12 @@ export class RaftGroup {
       applyChange(nowMs)
     }
     if (this.pendingMembershipChange === null) this.replaceLostMembers(nowMs)
+  }
+
+  /** Grows the table once every member runs and agrees. */
+  private growTable(nowMs: number): void {
+    const offers = this.members.map((m) => this.liveProcessOfMember(m.id, nowMs)?.offeredMiB ?? 0)
+    this.tableMiB = Math.max(this.tableMiB, Math.min(...offers))
   }
 
   private hasQuorum(nowMs: number): boolean {
@@ -154,6 +166,7 @@ export class RaftGroup {
     const id = String(++this.lastAssignedMemberId)
     this.members = [{ id, name: p.podName, isVoter: true }]
     this.term = 1
+    this.tableMiB = p.memoryMiB
     this.leaderId = id
     this.lastLogIndex = this.lastAcknowledgedIndex = 1
     this.disksByClaimUid.set(p.claimUid, {
@@ -452,6 +465,10 @@ export class RaftGroup {
       torrentCount: 0,
       peerCount: 0,
       swarmTableUsedFraction: 0,
+      ...(joined && {
+        tableMemoryBytes: this.tableMiB * 2 ** 20,
+        offeredMemoryBytes: p.offeredMiB * 2 ** 20,
+      }),
       isDiskFull: false,
     }
   }

@@ -4,7 +4,9 @@
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
+import { CLUSTER_SPEC_SCHEMA } from '../api/cluster-spec.ts'
 import { LIFECYCLE_SPEC_CHANGES, runSimulation, Simulation } from './simulation.ts'
+import { VALUES_BY_SPEC_FIELD } from './spec-fields.ts'
 import { simulateTorrent } from './torrents.ts'
 
 const SEED_COUNT = 2
@@ -24,6 +26,19 @@ test('two simulations with the same random seed produce the same trace', async (
     await runSimulation({ seed: 5, faultPhaseSeconds: 60, onTraceLine: (line) => into.push(line) })
   assert.ok(lines[0]!.length > 10)
   assert.deepEqual(lines[0], lines[1])
+})
+
+type FieldSchema = { readonly wrapped?: FieldSchema; readonly entries?: object }
+
+/** Returns the paths of the fields that are not objects with fields of their own. */
+function fieldPathsOf({ wrapped, entries }: FieldSchema, path: readonly string[] = []): string[] {
+  if (wrapped !== undefined) return fieldPathsOf(wrapped, path)
+  if (entries === undefined) return [path.join('.')]
+  return Object.entries(entries).flatMap(([name, field]) => fieldPathsOf(field, [...path, name]))
+}
+
+test('the simulation has values for each field of the spec (add them to spec-fields.ts)', () => {
+  assert.deepEqual(Object.keys(VALUES_BY_SPEC_FIELD).sort(), fieldPathsOf(CLUSTER_SPEC_SCHEMA).sort())
 })
 
 // Tests the invariant checks themselves by violating each one in a healthy three-replica cluster.

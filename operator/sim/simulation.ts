@@ -3,9 +3,11 @@
 // idle phase, the operator must not write anything. The same seed and options always give the same run.
 
 import { Random } from '@skep/testing/sim/random.ts'
+import type { KubeObject, ObjectOfKind } from '../api/clients.ts'
 import { POD_NAME_LABEL, REPLICA_ORDINAL_LABEL } from '../api/labels.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
-import { formatRfc3339, largestOddAtMost } from '../api/units.ts'
+import { formatRfc3339, largestOddAtMost, parseByteQuantity } from '../api/units.ts'
+import { claimTemplateOf } from '../resources/statefulset.ts'
 import { mutateObject, WRITE_KINDS } from './admission.ts'
 import {
   ApiServer,
@@ -17,6 +19,7 @@ import { InvariantChecker } from './invariants.ts'
 import { MISSING_STORAGE_CLASS, nodeNameOf, SimulatedKubernetes } from './kubernetes.ts'
 import { type SimEnvironment, SimulatedOperator } from './operator.ts'
 import { RaftGroup, type ReplicaProcess } from './raft-group.ts'
+import { SimulatedSpecEditor } from './spec-editor.ts'
 
 export type SimOptions = {
   readonly seed: number
@@ -94,6 +97,7 @@ export class Simulation {
   readonly kubernetes: SimulatedKubernetes
   readonly invariants: InvariantChecker
   readonly faultInjection: FaultInjectionState
+  readonly specEditor: SimulatedSpecEditor
   private readonly environment: SimEnvironment
   private operator: SimulatedOperator
   /** A previous operator that has lost its Lease but is still running. */
@@ -135,6 +139,7 @@ export class Simulation {
       nowMs: () => this.nowMs,
       writeTraceLine: (line) => this.writeTraceLine(line),
     }
+    this.specEditor = new SimulatedSpecEditor(this.environment, new Random(o.seed + 1))
     this.apiServer.create({
       apiVersion: 'skep.dev/v1alpha1',
       kind: 'TrackerCluster',
@@ -186,6 +191,7 @@ export class Simulation {
     this.stopFaults()
     while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.invariants.firstViolation === null) {
       this.annotateRecoverIfQuorumLost()
+      if (this.operator.lastPlan?.reason === 'SpecNotApplied') this.specEditor.acceptTableSize()
       await this.tick(0.1)
       if (!this.hasConverged()) continue
       convergedMs = this.nowMs - faultsEndMs
@@ -339,7 +345,7 @@ export class Simulation {
     if (this.nowMs >= this.deposedOperator.untilMs) this.deposedOperator = null
   }
 
-  private crashOperator(where: string): void {
+  crashOperator(where: string): void {
     this.writeTraceLine(`CRASH ${where}`)
     this.operatorCrashCount++
     this.reconcileCount += this.operator.reconcileCount
@@ -364,6 +370,8 @@ export class Simulation {
     if (this.options.disableRandomFaults === true) return
     if (this.options.scriptedSpecChanges === undefined && this.random.chance(TICK_MS / 20_000))
       this.applyRandomSpecChange()
+    if (this.options.scriptedSpecChanges === undefined && this.options.seed % 2 === 1)
+      this.specEditor.editAtRandom(TICK_MS)
     if (this.random.chance(TICK_MS / 25_000)) this.injectRandomFault()
     if (this.options.seed % 5 >= 3 && this.random.chance(TICK_MS / 40_000)) this.refuseRandomWrite()
     this.annotateRecoverIfQuorumLost()
@@ -378,12 +386,11 @@ export class Simulation {
   private updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
     const existing = this.apiServer.get('TrackerCluster', 'n', 't')
     if (existing === null) return
-    this.writeTraceLine(`SPEC ${JSON.stringify({ ...spec, ...annotations })}`)
-    const next = { ...existing.spec, ...spec }
     this.apiServer.updateObject(existing, {
-      ...(JSON.stringify(next) === JSON.stringify(existing.spec) ? {} : { spec: next }),
       metadata: { annotations: { ...existing.metadata.annotations, ...annotations } },
     })
+    if (Object.keys(annotations).length > 0) this.writeTraceLine(`ANNOTATE ${JSON.stringify(annotations)}`)
+    this.specEditor.setFields(spec)
   }
 
   private applyRandomSpecChange(): void {
@@ -524,12 +531,13 @@ export class Simulation {
       crashPointsUntilCrash: Number.POSITIVE_INFINITY,
     })
     if (this.options.scriptedSpecChanges === undefined) {
+      this.specEditor.removeTemporaryValues()
       const spec = this.apiServer.get('TrackerCluster', 'n', 't')!.spec as {
-        image: { tag: string }
-        storage: object
+        image?: { tag?: string }
+        storage?: object
       }
       const storage = { ...spec.storage, className: 'fast' }
-      const tag = spec.image.tag === 'bad' ? '1.2.1' : spec.image.tag
+      const tag = spec.image?.tag ?? '1.2.1'
       this.updateSpec(
         { paused: false, hibernated: false, image: { tag }, storage },
         { 'skep.dev/allow-skew': tag },
@@ -566,6 +574,11 @@ export class Simulation {
       return 'the StatefulSet controller has not observed the template'
     if (pods.some((p) => p.metadata.labels!['controller-revision-hash'] !== revision))
       return 'some pods still have an outdated template'
+    const sizeOf = (claim: KubeObject): number =>
+      parseByteQuantity((claim as ObjectOfKind<'PersistentVolumeClaim'>).spec!.resources!.requests!.storage!)!
+    const claims = pods.map((p) => apiServer.get('PersistentVolumeClaim', 'n', `data-${p.metadata.name}`))
+    if (claims.every((claim) => claim !== null && sizeOf(claim) > sizeOf(claimTemplateOf(set)!)))
+      return 'a new replica would get a smaller volume than all others have'
     if (raftGroup.members.length !== replicas)
       return `${raftGroup.members.length} Raft members exist, expected ${replicas}`
     const own = apiServer

@@ -1,6 +1,7 @@
 // The current limits of the table. They are replicated, because they decide which peers are stored. Each
 // replica reserves its buffers for its own `--memory`, which may be larger, so the table can grow in place.
 
+import { memoryTooSmallMessage } from '@skep/wire/tracker/table-memory.ts'
 import type { Control } from '../records/control.ts'
 import * as layout from './layout.ts'
 import type { TableLimits } from './limits.ts'
@@ -9,10 +10,7 @@ import type { TableLimits } from './limits.ts'
 export class MemoryTooSmall extends Error {
   override readonly name = 'MemoryTooSmall'
   constructor(memoryMiB: number, requiredMiB: number) {
-    super(
-      `--memory ${memoryMiB}MiB is too small for the cluster's table, which cannot shrink: ` +
-        `use at least ${requiredMiB}MiB, or restore a backup into a new cluster`,
-    )
+    super(memoryTooSmallMessage(memoryMiB, requiredMiB))
   }
 }
 
