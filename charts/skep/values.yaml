@@ -277,8 +277,8 @@ ingress:
   annotations: {}
   # -- Host names.
   hosts: []
-  # -- Exact paths to route to the trackers. The default does not expose /stats or /metrics.
-  paths: [/announce, /scrape, /tracker/socket]
+  # -- Path prefixes to route besides those of announces, scrapes and WebSockets. `/` exposes the web UI and the APIs.
+  extraPaths: []
   # -- Secret with the TLS certificate. If empty, the Ingress does not use TLS.
   tlsSecret: ""
 
@@ -289,8 +289,8 @@ gateway:
   parentRefs: []
   # -- Host names.
   hostnames: []
-  # -- Exact paths to route to the trackers.
-  paths: [/announce, /scrape, /tracker/socket]
+  # -- Path prefixes to route, as for the Ingress.
+  extraPaths: []
   # -- Annotations for the HTTPRoute.
   annotations: {}
 

@@ -1,11 +1,12 @@
 // Implements `npm run generate -- manifests`. Generates the CRDs (from operator/api/), the chart's copy of
-// them, its values schema, README and dashboard, the operator chart, and manifests/ (by rendering the chart).
-// `--check` compares without writing. If Helm is unavailable, the rendered manifests are skipped with a
-// message.
+// them, its values schema, README, dashboard and routed paths, the operator chart, and manifests/ (by
+// rendering the chart). `--check` compares without writing. If Helm is unavailable, the rendered manifests
+// are skipped with a message.
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import { findKubeTools } from '../../testing/tools/kube.ts'
+import { TRACKER_PATH_PREFIXES } from '../../tracker/frontend/http/routes.ts'
 import { buildCrds } from './crd.ts'
 import { renderCrdReference } from './crd-reference.ts'
 import { buildDashboard } from './dashboard.ts'
@@ -41,6 +42,7 @@ export function generateFilesWithoutHelm(): Files {
       for (const { file, object } of crds) chart.set(`crds/${file}`, toYamlDocuments([object]))
     for (const [path, text] of chart) files.set(`charts/${name}/${path}`, text)
   }
+  files.set('charts/skep/files/tracker-paths.txt', `${TRACKER_PATH_PREFIXES.join('\n')}\n`)
   for (const { file, object } of crds) files.set(`manifests/crd/${file}`, toYamlDocuments([object]))
   return files
 }

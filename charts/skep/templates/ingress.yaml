@@ -7,6 +7,8 @@
 {{- fail "cluster.services.http.trustedProxies: list the CIDR ranges of your proxies (such as the Ingress controller's pods); otherwise the tracker would record the proxy's address for every peer" }}
 {{- end }}
 {{- end -}}
+{{- /* The path prefixes of announces, scrapes and WebSockets, generated from the tracker's routes. */}}
+{{- $paths := .Files.Get "files/tracker-paths.txt" | trim | splitList "\n" }}
 {{- if .Values.ingress.enabled }}
 {{- include "skep.behindProxy" . }}
 apiVersion: networking.k8s.io/v1
@@ -30,9 +32,10 @@ spec:
     - host: {{ . | quote }}
       http:
         paths:
-          {{- range $.Values.ingress.paths }}
-          - path: {{ . }}
-            pathType: Exact
+          {{- range concat $paths ($.Values.ingress.extraPaths | default list) }}
+          - path: {{ . | quote }}
+            {{- /* Some versions of ingress-nginx reject the whole Ingress if a Prefix has a dot. */}}
+            pathType: {{ contains "." . | ternary "ImplementationSpecific" "Prefix" }}
             backend:
               service:
                 name: {{ include "skep.cluster" $ }}-http
@@ -58,13 +61,16 @@ spec:
     {{- toYaml . | nindent 4 }}
   {{- end }}
   rules:
+    {{- /* Older versions of the Gateway API allow eight matches in a rule. */}}
+    {{- range concat $paths (.Values.gateway.extraPaths | default list) | chunk 8 }}
     - matches:
-        {{- range .Values.gateway.paths }}
+        {{- range . }}
         - path:
-            type: Exact
-            value: {{ . }}
+            type: PathPrefix
+            value: {{ . | quote }}
         {{- end }}
       backendRefs:
-        - name: {{ include "skep.cluster" . }}-http
-          port: {{ .Values.cluster.services.http.port | default 8168 }}
+        - name: {{ include "skep.cluster" $ }}-http
+          port: {{ $.Values.cluster.services.http.port | default 8168 }}
+    {{- end }}
 {{- end }}

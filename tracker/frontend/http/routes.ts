@@ -7,14 +7,30 @@ import { PASSKEY_SYNTAX } from '../../swarm/credentials/passkey-hash.ts'
 /** A matched tracker route. `passkey` is the passkey in the path, or null if there is none. */
 export type TrackerRoute = { readonly name: 'announce' | 'scrape'; readonly passkey: string | null }
 
+const ENDPOINTS = ['announce', 'announce.php', 'scrape', 'scrape.php']
+const PASSKEY_PREFIX = '/t/'
+/** The WebSocket path of PeerTube's player. */
+const PEERTUBE_PATH = '/tracker/socket'
+
+/**
+ * The prefixes that a reverse proxy must forward. No page or API is below them. They cover all paths except
+ * `/PASSKEY/announce` and a WebSocket at `/`, which no prefix can tell from the pages.
+ */
+export const TRACKER_PATH_PREFIXES = [...ENDPOINTS.map((name) => `/${name}`), PASSKEY_PREFIX, PEERTUBE_PATH]
+
 export function matchTrackerRoute(path: string): TrackerRoute | null {
-  const [, prefixed, before, name, after] = TRACKER_ROUTE.exec(path) ?? []
-  if (name === undefined || (after !== undefined && (prefixed ?? before) !== undefined)) return null
-  return { name: name as TrackerRoute['name'], passkey: prefixed ?? before ?? after ?? null }
+  const [, prefixed, before, endpoint, after] = TRACKER_ROUTE.exec(path) ?? []
+  if (endpoint === undefined || (after !== undefined && (prefixed ?? before) !== undefined)) return null
+  const name = endpoint.startsWith('announce') ? 'announce' : 'scrape'
+  return { name, passkey: prefixed ?? before ?? after ?? null }
 }
 const TRACKER_ROUTE = new RegExp(
-  `^(?:/t/([^/]*)|/(${PASSKEY_SYNTAX}))?/(announce|scrape)(?:\\.php)?(?:/(${PASSKEY_SYNTAX}))?$`,
+  `^(?:${PASSKEY_PREFIX}([^/]*)|/(${PASSKEY_SYNTAX}))?/(${ENDPOINTS.join('|').replaceAll('.', '\\.')})(?:/(${PASSKEY_SYNTAX}))?$`,
 )
+
+export function isWebSocketPath(path: string): boolean {
+  return path === '/' || path === PEERTUBE_PATH || matchTrackerRoute(path)?.name === 'announce'
+}
 
 /** Appends the passkey from the path to the query. It overrides a passkey in the query. */
 export function appendPasskeyToQuery(query: string, passkey: string | null): string {

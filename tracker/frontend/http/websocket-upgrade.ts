@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net'
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import type { RequestHead } from './request/messages.ts'
-import { matchTrackerRoute } from './routes.ts'
+import { isWebSocketPath, matchTrackerRoute } from './routes.ts'
 import type { Schedulable } from './scheduling.ts'
 
 /**
@@ -29,13 +29,10 @@ export type WebSocketHandler = (
 /** Takes over the socket of a page that is not served, and tells it the reason. */
 export type WebSocketRejecter = (socket: Socket, request: RequestHead, rest: Buffer, reason: string) => void
 
-/** The paths of WebSockets other than those of announces. PeerTube's player uses the second. */
-const WEBSOCKET_PATHS = ['/', '/tracker/socket']
-
 /** True for a WebSocket upgrade (RFC 6455, section 4.2.1) on a path of the tracker. */
 export function isWebSocketUpgrade({ path, headerFields }: RequestHead): boolean {
   return (
-    (WEBSOCKET_PATHS.includes(path) || matchTrackerRoute(path)?.name === 'announce') &&
+    isWebSocketPath(path) &&
     headerFields.some(([name, value]) => name === 'upgrade' && /\bwebsocket\b/i.test(value))
   )
 }

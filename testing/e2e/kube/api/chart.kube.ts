@@ -21,6 +21,7 @@ import {
 import { renderChart } from '../../../../tools/chart/manifests.ts'
 import { type Manifest, parseYamlDocuments } from '../../../../tools/chart/yaml.ts'
 import { VERSION } from '../../../../tools/release/version.ts'
+import { TRACKER_PATH_PREFIXES } from '../../../../tracker/frontend/http/routes.ts'
 
 const execFileAsync = promisify(execFile)
 const { helm3, helm4, kubectl } = await requireKubeTools()
@@ -632,7 +633,7 @@ describe('Helm chart', () => {
       rules.flatMap((r) =>
         r.http.paths.map((p) => [r.host, valueAtPath(p, 'path'), valueAtPath(p, 'backend.service.name')]),
       ),
-      ['/announce', '/scrape', '/tracker/socket'].map((path) => ['tracker.example', path, 'hive-http']),
+      TRACKER_PATH_PREFIXES.map((path) => ['tracker.example', path, 'hive-http']),
     )
     const gateway = await renderManifests(
       ...proxies,
@@ -645,8 +646,8 @@ describe('Helm chart', () => {
     const route = findOnlyManifest(gateway, 'HTTPRoute', 'hive')
     assert.deepEqual(valueAtPath(route, 'spec.rules'), [
       {
-        matches: ['/announce', '/scrape', '/tracker/socket'].map((value) => ({
-          path: { type: 'Exact', value },
+        matches: TRACKER_PATH_PREFIXES.map((value) => ({
+          path: { type: 'PathPrefix', value },
         })),
         backendRefs: [{ name: 'hive-http', port: 80 }],
       },

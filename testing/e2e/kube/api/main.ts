@@ -17,5 +17,6 @@ if (built.kind === 'missing') skipSuite('kubernetes', built.reason)
 describe('kube-api', async () => {
   await import('./chart.kube.ts')
   await import('./crd.kube.ts')
+  await import('./ingress.kube.ts')
   await import('./operator.kube.ts')
 })

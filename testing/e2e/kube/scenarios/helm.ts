@@ -120,7 +120,11 @@ async function uninstallWithMistypedImage(release: Release): Promise<void> {
 
 async function installSecondRelease(first: Release, second: Release): Promise<void> {
   const generation = await first.field('statefulset/skep', '.metadata.generation')
-  await second.install()
+  // The test cluster assigns no addresses to load balancers, and `--wait` must not need them.
+  await second.install({
+    'cluster.services.udp.type': 'LoadBalancer',
+    'cluster.pod.deregistrationSeconds': '0',
+  })
   for (const release of [first, second])
     assert.equal(await release.field('tc/skep', '.status.operator'), `${release.namespace}/skep-operator`)
   for (const [release, other] of [
