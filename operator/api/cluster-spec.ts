@@ -266,7 +266,7 @@ const NETWORK_KEY_SECRET_SCHEMA = v.object({
   key: fieldWithOperatorDefault(
     DATA_ENTRY_NAME_SCHEMA,
     NETWORK_KEY_SECRET_ENTRY,
-    'Entry of the Secret that holds the network key. Defaults to network.key.',
+    'Entry of the Secret secretName that holds the network key. Defaults to network.key.',
   ),
 })
 

@@ -1,7 +1,7 @@
 // Applies defaults to a TrackerCluster spec. The result is fully populated, also for an object that was
 // stored under an older CRD.
 
-import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
+import { CLUSTER_SPEC_SCHEMA, NETWORK_KEY_SECRET_ENTRY } from './cluster-spec.ts'
 import { applyDefaults, type DefaultedValueOf } from './schema.ts'
 import type { OwnedObjectDecisions } from './steps.ts'
 import type { TlsMode, TrackerCluster, TrackerClusterSpec } from './types.ts'
@@ -40,6 +40,8 @@ export function withSpecDefaults(spec: TrackerClusterSpec, version = ''): SpecWi
     ...s,
     image: { ...s.image, tag: s.image.tag ?? version },
     tls: { ...s.tls, mode: tlsModeOrDefault(s.tls) },
+    // A generated Secret has only the default entry.
+    networkKey: s.networkKey.secretName === undefined ? { key: NETWORK_KEY_SECRET_ENTRY } : s.networkKey,
   }
 }
 

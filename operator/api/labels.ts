@@ -65,8 +65,6 @@ export const REPLICA_COUNT_ANNOTATION = 'skep.dev/size'
 export const REQUESTED_STORAGE_ANNOTATION = 'skep.dev/storage'
 /** Claim template annotation with a hash of the user's labels and annotations, if there are any. */
 export const USER_METADATA_HASH_ANNOTATION = 'skep.dev/metadata'
-/** Pod annotation with a hash of the replica's startup options. Changing it triggers a rolling update. */
-export const CONFIG_HASH_ANNOTATION = 'skep.dev/config'
 /** Pod annotation with the port at which Prometheus scrapes /metrics. */
 export const METRICS_PORT_ANNOTATION = 'skep.dev/metrics-port'
 /**

@@ -4,10 +4,12 @@
 
 import type { Health } from '@skep/wire/tracker/health.ts'
 import type { MeasuredLink } from '@skep/wire/tracker/links.ts'
-import type { TlsMode, TrackerCluster } from './types.ts'
+import type { TlsMode, TrackerCluster, TrackerClusterSpec } from './types.ts'
 
 export type ObservedCluster = {
+  /** The resource, with `overrides` applied to its spec. */
   readonly trackerCluster: TrackerCluster
+  readonly overrides?: readonly SpecOverride[]
   /** Names a watch cache that is out of date, or null if all are current. The planner waits while set. */
   readonly staleCacheReason: string | null
   /** The operator's recent attempts at steps, as the last reconcile left them. */
@@ -41,6 +43,19 @@ export type ObservedCluster = {
   readonly operatorVersion: string
   /** The other shards. Absent with one shard, and for the other shards themselves. */
   readonly sharding?: ObservedSharding
+}
+
+/** Values that the operator uses instead of those in the spec (plan/overrides.ts). */
+export type SpecOverride = {
+  readonly fields: TrackerClusterSpec
+  /** What the user must change. Absent if the override needs no attention. */
+  readonly problem?: string
+}
+
+/** The Secrets that the pod template mounts. */
+export type MountedSecrets = {
+  readonly networkKey: { readonly secretName: string; readonly key: string }
+  readonly certificateSecretName: string | undefined
 }
 
 /** The last attempt at a step (plan/attempts.ts). */
@@ -93,8 +108,6 @@ export type DriftedObject = {
   readonly kind: OwnedObjectKind
   readonly name: string
   readonly isMissing: boolean
-  /** True for the ConfigMap if the replicas' options differ in more than the join addresses. */
-  readonly changesOptions?: boolean
 }
 
 /**
@@ -154,6 +167,8 @@ export type ObservedStatefulSet = {
   readonly hasMulticastSidecar: boolean
   /** TLS mode for client connections, as set in the pod template. */
   readonly clientTlsMode: TlsMode
+  /** The `--memory` of the pod template. */
+  readonly memoryBytes?: number | undefined
   /**
    * Revision of the template for new pods. Empty until the StatefulSet controller has observed the latest
    * generation.
@@ -180,6 +195,8 @@ export type ObservedPod = {
   /** Node name, or '' until the pod is scheduled. */
   readonly nodeName: string
   readonly hostIP?: string
+  /** The `--memory` of the pod's tracker. */
+  readonly memoryBytes?: number | undefined
   /**
    * Kubernetes' reason why the container is not running, such as CrashLoopBackOff, ImagePullBackOff or
    * Unschedulable. Empty if it is running.
@@ -190,6 +207,8 @@ export type ObservedPod = {
   readonly lastExitCode: number | null
   /** Time of that termination. It is null if the kubelet last reported the container as ready. */
   readonly lastExitAtMs: number | null
+  /** The end of the container's output, if it last exited because it rejected its options. */
+  readonly usageError?: string | undefined
 }
 
 export type ObservedVolumeClaim = {
@@ -324,6 +343,8 @@ export type ReplicaStatusReport = {
   readonly clusterVersion?: number
   /** The `--memory` that gives the table's capacity. Absent or 0 during startup. */
   readonly tableMemoryBytes?: number
+  /** The size to which the replica agrees to grow the table, or 0 for none. Absent during startup. */
+  readonly offeredMemoryBytes?: number | undefined
   /** Why the table has not yet grown to the larger `--memory` of some replica. */
   readonly growthPendingReason?: string
   readonly isDiskFull: boolean

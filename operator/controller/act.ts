@@ -9,6 +9,7 @@ import {
   ApiError,
   type DeleteOptions,
   HTTP_CONFLICT,
+  hasStatus,
   type KubeObject,
   type WatchedKind,
 } from '../api/clients.ts'
@@ -25,7 +26,6 @@ import type { ObservedCluster } from '../api/observed.ts'
 import type { ControlApiStep, OwnedObjectDecisions, ReconcileStep } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { backupLocationOf } from '../resources/backup.ts'
-import { withSharedOptionsOf } from '../resources/config.ts'
 import { findMismatchPath } from '../resources/drift.ts'
 import { type BackupToRestore, buildReplicaVolumeJob } from '../resources/jobs.ts'
 import { withUserMetadata } from '../resources/metadata.ts'
@@ -186,9 +186,12 @@ function desiredObjectsOf(
   return buildDesiredObjects(trackerCluster, s, decisions, preserved, context)
 }
 
+/** The HTTP statuses with which admission webhooks and policies refuse a write. */
+const POLICY_REFUSAL_STATUSES = [400, 403, 422]
+
 async function applyObjects(
   writer: Writer,
-  { driftedObjects, statefulSet, perReplicaServices }: ObservedCluster,
+  { driftedObjects, perReplicaServices }: ObservedCluster,
   { objects, objectDecisions }: StepOfKind<'apply'>,
 ): Promise<void> {
   const { api } = writer.context
@@ -208,16 +211,16 @@ async function applyObjects(
     )
       continue
     const drift = driftedObjects.find((d) => d.kind === kind && d.name === metadata.name)
-    // A restarted pod of the old template must not get options, such as more memory, that need the new one.
-    if (drift?.changesOptions && statefulSet !== null)
-      await writer.dryRun(desired.find((o) => o.kind === 'StatefulSet')!)
     const failsOver = kind === 'Service' && perReplicaServices.some(({ name }) => name === metadata.name)
-    const live = drift && failsOver ? api.getCached(kind, metadata.namespace!, metadata.name) : null
+    const live = drift ? api.getCached(drift.kind, metadata.namespace!, metadata.name) : null
     const { selector } = object.spec ?? {}
-    const isRerouted = live !== null && findMismatchPath(selector, live.spec?.selector, '') !== null
-    await writer
-      .apply(isRerouted ? withOnlyChanged(live, object, { selector }) : object)
-      .catch((error) => errors.push(error))
+    const isRerouted =
+      failsOver && live !== null && findMismatchPath(selector, live.spec?.selector, '') !== null
+    await writer.apply(isRerouted ? withOnlyChanged(live, object, { selector }) : object).catch((error) => {
+      errors.push(error)
+      if (live !== null && POLICY_REFUSAL_STATUSES.some((status) => hasStatus(error, status)))
+        clusterState(writer.context, writer.trackerCluster).admitted.recordRefusal(object, live)
+    })
   }
   if (errors.length > 0) throw errors[0]
 }
@@ -274,9 +277,7 @@ async function resizeStatefulSet(
   await writer.dryRun(sized)
   // New pods must find their options. A later step removes those of a deleted pod.
   if (step.toReplicas > Math.max(step.fromReplicas, observed.bootstrapConfig?.replicas ?? 0))
-    await writer.apply(
-      withSharedOptionsOf(writer.context.api.getCached('ConfigMap', namespace, config.metadata.name), config),
-    )
+    await writer.apply(config)
   await writer.apply(sized)
 }
 

@@ -267,6 +267,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     fault: raft?.members.find((m) => m.self)?.fault ?? '',
     clusterVersion: raft?.clusterVersion ?? 0,
     tableMemoryBytes: bigintToNumber(table?.memoryBytes),
+    offeredMemoryBytes: table && bigintToNumber(table.offeredMemoryBytes),
     growthPendingReason: table?.growthPendingReason ?? '',
     isDiskFull: disk?.full ?? false,
     ...(s.shard === undefined ? {} : { shard: s.shard }),

@@ -1,6 +1,7 @@
 // Pure functions that convert Kubernetes objects to the observed state in operator/api/observed.ts, with
 // defaults for absent fields.
 
+import { USAGE } from '@skep/runtime/exit-codes.ts'
 import type { ControlApiAddress, KubeObject, ObjectOfKind } from '../api/clients.ts'
 import {
   CLUSTER_GENERATION_ANNOTATION,
@@ -15,6 +16,7 @@ import {
 import { parseOrdinalSuffix } from '../api/names.ts'
 import type {
   JobPurpose,
+  MountedSecrets,
   ObservedJob,
   ObservedPerReplicaService,
   ObservedPod,
@@ -24,6 +26,7 @@ import type {
 } from '../api/observed.ts'
 import { parseByteQuantity, parseTimestampMs } from '../api/units.ts'
 import { parseTlsModeFromArgs } from '../resources/certificates.ts'
+import { parseMemoryFromArgs } from '../resources/config.ts'
 import { SIDECAR_CONTAINER_NAME } from '../resources/sidecar.ts'
 import { claimTemplateOf } from '../resources/statefulset.ts'
 
@@ -37,11 +40,27 @@ export function toObservedStatefulSet(object: ObjectOfKind<'StatefulSet'>): Obse
     replicas,
     replicasWhenNotHibernated: Number.isSafeInteger(size) && size > 0 ? size : Math.max(1, replicas),
     hasMulticastSidecar: containers.some((c) => c.name === SIDECAR_CONTAINER_NAME),
-    clientTlsMode: parseTlsModeFromArgs(containers.find((c) => c.name === 'tracker')?.args ?? []),
+    clientTlsMode: parseTlsModeFromArgs(trackerArgsOf(spec?.template.spec)),
+    memoryBytes: parseMemoryFromArgs(trackerArgsOf(spec?.template.spec)),
     podTemplateRevision:
       status?.observedGeneration === object.metadata.generation ? (status?.updateRevision ?? '') : '',
     storage: claimTemplateOf(object)?.metadata.annotations?.[REQUESTED_STORAGE_ANNOTATION],
     claimMetadataHash: claimTemplateOf(object)?.metadata.annotations?.[USER_METADATA_HASH_ANNOTATION],
+  }
+}
+
+type PodSpec = NonNullable<ObjectOfKind<'StatefulSet'>['spec']>['template']['spec']
+
+function trackerArgsOf(pod: PodSpec): readonly string[] {
+  return pod?.containers?.find((c) => c.name === 'tracker')?.args ?? []
+}
+
+export function mountedSecretsOf({ spec }: ObjectOfKind<'StatefulSet'>): MountedSecrets {
+  const secretOf = (volume: string) => spec?.template.spec?.volumes?.find((v) => v.name === volume)?.secret
+  const { secretName = '', items } = secretOf('key') ?? {}
+  return {
+    networkKey: { secretName, key: items?.[0]?.key ?? '' },
+    certificateSecretName: secretOf('tls')?.secretName,
   }
 }
 
@@ -67,6 +86,7 @@ export function toObservedPod(cluster: string, object: ObjectOfKind<'Pod'>): Obs
     createdAtMs: parseTimestampMs(object.metadata.creationTimestamp),
     nodeName: object.spec?.nodeName ?? '',
     ...(status.hostIP === undefined ? {} : { hostIP: status.hostIP }),
+    memoryBytes: parseMemoryFromArgs(trackerArgsOf(object.spec)),
     ...containerWaitingStateOf(object),
   }
 }
@@ -75,7 +95,7 @@ function containerWaitingStateOf({
   status = {},
 }: ObjectOfKind<'Pod'>): Pick<
   ObservedPod,
-  'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs'
+  'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs' | 'usageError'
 > {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
@@ -83,6 +103,7 @@ function containerWaitingStateOf({
   const lastExit = {
     lastExitCode: ended?.exitCode ?? null,
     lastExitAtMs: tracker?.ready ? null : parseTimestampMs(ended?.finishedAt) || null,
+    usageError: ended?.exitCode === USAGE ? ended.message?.trim() : undefined,
   }
   if (scheduled?.status === 'False')
     return {

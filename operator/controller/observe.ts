@@ -25,12 +25,20 @@ import type {
   ObservedReplicaStatus,
   ObservedVolumeClaim,
   OwnedObjectKind,
+  SpecOverride,
 } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { decideOwnedObjects } from '../plan/decisions.ts'
+import {
+  certificateOverrides,
+  memoryOverrides,
+  networkKeyOverrides,
+  storageOverrides,
+  withOverrides,
+} from '../plan/overrides.ts'
 import { readCaFromSecret, requiredCertificate, TLS_SECRET_ENTRIES } from '../resources/certificates.ts'
-import { readBootstrapConfig, readSharedOptions } from '../resources/config.ts'
+import { readBootstrapConfig } from '../resources/config.ts'
 import { buildDesiredObjects, type SecretGenerators, type StateToPreserve } from '../resources/objects.ts'
 import { readNetworkKeys } from '../resources/secret.ts'
 import { claimTemplateOf } from '../resources/statefulset.ts'
@@ -39,6 +47,7 @@ import { observeMulticast } from './observe-multicast.ts'
 import {
   countReadyEndpoints,
   isJobWithoutPod,
+  mountedSecretsOf,
   type ReplicaPod,
   toObservedJob,
   toObservedPerReplicaService,
@@ -56,7 +65,8 @@ export async function observeCluster(
   cluster: TrackerCluster,
 ): Promise<ObservedCluster> {
   const { api, operatorVersion, defaultImage } = context
-  const requested = withDefaultImage(cluster, defaultImage)
+  const early = [...storageOverrides(cluster), ...(await readSecretOverrides(context, cluster))]
+  const requested = withOverrides(withDefaultImage(cluster, defaultImage), early)
   const shards = observeShardClusters(context, requested)
   const trackerCluster = withDrainingShards(requested, shards)
   const { name, namespace } = trackerCluster.metadata
@@ -110,7 +120,7 @@ export async function observeCluster(
     observeMulticast(context, trackerCluster, observedSet, placed),
     readPodCreationError(api, trackerCluster, pods.length < (observedSet?.replicas ?? 0) ? set : null),
   ])
-  const seen: ObservedInputs = {
+  const inputs: ObservedInputs = {
     ...read,
     volumeClaims,
     members,
@@ -120,7 +130,48 @@ export async function observeCluster(
     readyUdpEndpointCount: countReadyEndpoints(udpEndpointSlicesOf(api, trackerCluster)),
     operatorVersion,
   }
-  return { ...seen, driftedObjects: findDriftedObjects(context, trackerCluster, decideOwnedObjects(seen)) }
+  // The memory depends on the replicas' reports. The other shards inherit it.
+  const late = memoryOverrides(inputs)
+  const seen = {
+    ...inputs,
+    trackerCluster: withOverrides(trackerCluster, late),
+    overrides: [...early, ...late],
+    ...(inputs.sharding && {
+      sharding: { ...inputs.sharding, shards: observeShardClusters(context, withOverrides(requested, late)) },
+    }),
+  }
+  const driftedObjects = findDriftedObjects(context, seen.trackerCluster, decideOwnedObjects(seen))
+  return { ...seen, driftedObjects }
+}
+
+/** Compares the Secrets that the spec names with those of the pod template, if they differ. */
+async function readSecretOverrides(
+  context: ReconcileContext,
+  cluster: TrackerCluster,
+): Promise<SpecOverride[]> {
+  const { api } = context
+  const { name } = cluster.metadata
+  const set = getOwnedObject(api, cluster, 'StatefulSet', name)
+  if (set === null) return []
+  const { networkKey: mounted, certificateSecretName: mountedCertificate } = mountedSecretsOf(set)
+  const s = withSpecDefaults(cluster.spec)
+  const { secretName = networkKeySecretName(name), key } = s.networkKey
+  const readKeys = async (at: typeof mounted): Promise<readonly string[]> => {
+    const secret = await readSecretOrRefusal(api, cluster, at.secretName, false)
+    return secret === null || secret instanceof ApiError
+      ? []
+      : readNetworkKeys(secret, at.key).keysActiveFirst
+  }
+  const overrides: SpecOverride[] = []
+  if (secretName !== mounted.secretName || key !== mounted.key) {
+    const keys = await readKeys({ secretName, key })
+    overrides.push(...networkKeyOverrides(cluster, mounted, await readKeys(mounted), { secretName, keys }))
+  }
+  if (s.tls.secretName !== undefined && s.tls.secretName !== mountedCertificate) {
+    const certificate = await readCertificateSecret(api, cluster, clusterState(context, cluster))
+    overrides.push(...certificateOverrides(cluster, mountedCertificate, certificate?.error ?? ''))
+  }
+  return overrides
 }
 
 function observeVolumeClaims(
@@ -198,6 +249,13 @@ async function readSecret(
   return mustBeOwned ? getOwnedObject(api, resource, 'Secret', name) : secret
 }
 
+/** Like `readSecret`, but returns the error if the operator may not read the Secret. */
+function readSecretOrRefusal(...args: Parameters<typeof readSecret>): Promise<KubeObject | ApiError | null> {
+  return readSecret(...args).catch((error) =>
+    hasStatus(error, HTTP_FORBIDDEN) ? error : Promise.reject(error),
+  )
+}
+
 /**
  * True if the object's controller has this UID. An object without a controller also counts, and is adopted.
  */
@@ -253,12 +311,11 @@ function findDriftedObjects(
     const { name } = object.metadata
     const existing = getOwnedObject(api, resource, kind, name)
     if (existing === null) return [{ kind, name, isMissing: true }]
-    const changesOptions = kind === 'ConfigMap' && readSharedOptions(object) !== readSharedOptions(existing)
     // Never report the network key Secret as drifted, because only a key rotation may change it.
     return name === networkKeySecretName(resource.metadata.name) ||
       !clusterState(context, resource).admitted.hasDrifted(object, existing)
       ? []
-      : [{ kind, name, isMissing: false, changesOptions }]
+      : [{ kind, name, isMissing: false }]
   })
 }
 
@@ -296,9 +353,7 @@ async function readCertificateSecret(
   const desired = requiredCertificate(resource.metadata.name, withSpecDefaults(resource.spec))
   if (desired === null) return null
   const { secretName, isOperatorGenerated } = desired
-  const secret = await readSecret(api, resource, secretName, isOperatorGenerated).catch((error) =>
-    hasStatus(error, HTTP_FORBIDDEN) ? error : Promise.reject(error),
-  )
+  const secret = await readSecretOrRefusal(api, resource, secretName, isOperatorGenerated)
   if (secret instanceof ApiError) return { ...desired, error: `cannot be read (${secret.message})` }
   pinReplicaCertificate(state, secret?.data?.['tls.crt'])
   const missing = TLS_SECRET_ENTRIES.filter((entry) => (secret?.data?.[entry] ?? '') === '')

@@ -1,18 +1,59 @@
-// Reports the capacity of the swarm table. A larger `spec.memory` needs no step of its own: it changes the
+// Determines the capacity of the swarm table. A larger `spec.memory` needs no step of its own: it changes the
 // pod template, and the replicas grow the table after the rollout.
 
+import { requiredMemoryMiBIn } from '@skep/wire/tracker/table-memory.ts'
+import { withSpecDefaults } from '../api/defaults.ts'
+import { replicaPodName } from '../api/names.ts'
+import type { ObservedInputs } from '../api/observed.ts'
 import type { PlannedKubeEvent } from '../api/steps.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
+import { recordedClusterId } from './decisions.ts'
 import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 
 /** Returns `status.memory`, below which the API server rejects `spec.memory`. */
 export function tableMemoryOf(v: PlannerView): string | undefined {
-  const statuses = [v.status, ...(v.observed.sharding?.shards ?? []).map(({ cluster }) => cluster.status)]
-  const bytes = Math.max(
-    v.leader?.statusReport.tableMemoryBytes ?? 0,
-    ...statuses.map((status) => parseByteQuantity(status?.memory ?? '') ?? 0),
-  )
+  const bytes = tableBytesOf(v.observed)
   return bytes === 0 ? undefined : formatMebibytes(bytes)
+}
+
+/** Returns the largest size that the table of any shard is known to have had, or 0 if none is known. */
+export function tableBytesOf(observed: ObservedInputs): number {
+  const { trackerCluster, sharding, members, pods } = observed
+  const clusters = [trackerCluster, ...(sharding?.shards ?? []).map(({ cluster }) => cluster)]
+  const clusterID = recordedClusterId(observed)
+  return Math.max(
+    ...clusters.map(({ status }) => parseByteQuantity(status?.memory ?? '') ?? 0),
+    ...members.map(
+      ({ report: r }) => (r && r.clusterID === (clusterID ?? r.clusterID) && r.tableMemoryBytes) || 0,
+    ),
+    // If the status is lost, only a replica that refuses to start knows the size.
+    ...pods.map(({ usageError = '' }) => requiredMemoryMiBIn(usageError) * 2 ** 20),
+  )
+}
+
+/**
+ * Returns the size to which the table may grow, or may have grown unobserved. It grows to the smallest offer
+ * of its members. Only a member that the spec keeps, and whose pod is not about to be replaced, prevents
+ * that.
+ */
+export function possibleTableBytesOf({ trackerCluster, statefulSet, ...observed }: ObservedInputs): number {
+  if (statefulSet?.memoryBytes === undefined) return 0
+  const { metadata, spec, status } = trackerCluster
+  const { autoscaling, replicas } = withSpecDefaults(spec)
+  const kept = autoscaling ? Math.min(status?.desiredReplicas ?? autoscaling.min, autoscaling.max) : replicas
+  const reports = observed.members.flatMap(({ report }) => report ?? [])
+  const { members = [] } = reports.sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? {}
+  const offers = [...Array(Math.min(kept, statefulSet.replicasWhenNotHibernated)).keys()]
+    .filter((i) => members.length === 0 || members.some((m) => m.name === replicaPodName(metadata.name, i)))
+    .map((ordinal) => {
+      const pod = observed.pods.find((p) => p.ordinal === ordinal)
+      if (pod === undefined && observed.podCreationError !== '') return 0
+      if (pod === undefined || pod.isTerminating) return statefulSet.memoryBytes!
+      if (pod.waitingReason !== '') return 0
+      const { report } = observed.members.find(({ podUid }) => podUid === pod.uid) ?? {}
+      return report?.offeredMemoryBytes ?? pod.memoryBytes ?? 0
+    })
+  return offers.length === 0 ? statefulSet.memoryBytes : Math.min(...offers)
 }
 
 /** Waits until the table has grown to `spec.memory`. It grows in whole MiB. */

@@ -53,7 +53,7 @@ const ONCE_READY_REASON_PATTERN =
   /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|DiskWriteFailed|CommitsStalled|HealthUnknown)$/
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const DEGRADED_REASON_PATTERN =
-  /^(InvalidSpec|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
+  /^(InvalidSpec|SpecNotApplied|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
 export function computeClusterConditions(
   v: PlannerView,

@@ -210,7 +210,8 @@ export function whyPodCannotStart(v: PlannerView, ordinal: number): string | nul
   if (pod === undefined && podCreationError !== '' && ordinal < (statefulSet?.replicas ?? 0))
     return `${podNameOf(v, ordinal)} cannot be created: ${podCreationError}`
   if (pod === undefined || pod.waitingReason === '') return null
-  const message = pod.waitingMessage === undefined ? '' : `: ${pod.waitingMessage}`
+  const detail = pod.usageError?.split('\n').at(-1) || pod.waitingMessage
+  const message = detail === undefined ? '' : `: ${detail}`
   const code = pod.lastExitCode === null ? '' : ` (exit code ${pod.lastExitCode})`
   return `${pod.name} is not running: ${pod.waitingReason}${code}${message}`
 }

@@ -6,6 +6,7 @@ import { formatCount } from '@skep/wire/format.ts'
 import { replicaClaimName } from '../api/names.ts'
 import type { ObservedPod, RaftMember } from '../api/observed.ts'
 import { formatRfc3339, largestOddAtMost, majorityOf } from '../api/units.ts'
+import { whyPodCannotStart } from './lifecycle.ts'
 import {
   chooseNextLeader,
   countReadyPods,
@@ -57,15 +58,32 @@ export function waitForLeader(v: PlannerView): PlannerDecision | null {
       'ControlAPIUnreachable',
       'replicas are ready, but the operator cannot reach their control API: check NetworkPolicies and the network key. Reconciliation is suspended',
     )
-  const { recovery } = v.status
-  const how =
-    recovery?.phase === 'Refused'
-      ? recovery.message
-      : 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
+  const how = adviceForLostQuorum(v, majorityOf(known) - reached)
   return waitDecision(
     'QuorumLost',
     `${reached} of ${formatCount(known, 'voter')} reachable, but quorum requires ${majorityOf(known)}: reconciliation is suspended. ${how}`,
     2000,
+  )
+}
+
+/** A recovery loses data, so it is not advised while enough of the missing replicas have theirs. */
+function adviceForLostQuorum(v: PlannerView, missingVoters: number): string {
+  const { recovery } = v.status
+  if (recovery?.phase === 'Refused') return recovery.message
+  const failing = v.observed.pods.filter((p) => !v.reports.has(p.ordinal) && failsWithAnyVolume(v, p))
+  if (failing.length < missingVoters)
+    return 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
+  const why = failing.map((p) => whyPodCannotStart(v, p.ordinal)).find((text) => text !== null)
+  return `The quorum returns once the replicas can start: ${why ?? `see the log of ${failing[0]!.name}`}`
+}
+
+/** True if the pod cannot start or keeps crashing, and its volume is not the cause. */
+function failsWithAnyVolume(v: PlannerView, pod: ObservedPod): boolean {
+  // The waiting reason does not always show a crash loop, because it is empty during each restart.
+  const isRestarting = pod.lastExitAtMs !== null && v.nowMs - pod.lastExitAtMs < CRASH_LOOP_RESET_MS
+  return (
+    (isRestarting || NON_VOLUME_FAILURE_PATTERN.test(pod.waitingReason)) &&
+    !BAD_VOLUME_EXIT_CODES.includes(pod.lastExitCode)
   )
 }
 
@@ -139,13 +157,7 @@ export function planLostMemberReplacement(v: PlannerView): PlannerDecision[] {
     if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
     // Skip a replica whose PersistentVolumeClaim is still Pending, because a new claim would not help.
     if (claim?.phase === 'Pending') continue
-    // The waiting reason does not always show a crash loop, because it is empty during each restart.
-    const isRestarting = pod.lastExitAtMs !== null && v.nowMs - pod.lastExitAtMs < CRASH_LOOP_RESET_MS
-    if (
-      (isRestarting || NON_VOLUME_FAILURE_PATTERN.test(pod.waitingReason)) &&
-      !BAD_VOLUME_EXIT_CODES.includes(pod.lastExitCode)
-    )
-      continue
+    if (failsWithAnyVolume(v, pod)) continue
     const others = votersOf(v).filter((m) => m.podOrdinal !== ordinal)
     if (others.filter((m) => m.isReachableFromLeader).length < majorityOf(votersOf(v).length)) continue
     decisions.push(

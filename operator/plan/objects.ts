@@ -4,9 +4,9 @@
 import type { DriftedObject } from '../api/observed.ts'
 import { type PlannerDecision, type PlannerView, stepDecision, waitDecision } from './view.ts'
 
-/** True if a pod of the desired template could not start, or would start with the wrong options. */
-function isNeededByPods({ kind, isMissing, changesOptions = false }: DriftedObject): boolean {
-  return changesOptions || (isMissing && ['ConfigMap', 'Secret', 'ServiceAccount'].includes(kind))
+/** True if a pod of the desired template could not start. */
+function isNeededByPods({ kind, isMissing }: DriftedObject): boolean {
+  return isMissing && ['ConfigMap', 'Secret', 'ServiceAccount'].includes(kind)
 }
 
 export function planApplyOfDriftedObjects({ objectDecisions, observed }: PlannerView): PlannerDecision[] {

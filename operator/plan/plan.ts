@@ -16,6 +16,7 @@ import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing
 import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
 import { isPodTemplateCurrent, planApplyOfDriftedObjects, planJobRecreation } from './objects.ts'
+import { waitWhileSpecIsOverridden } from './overrides.ts'
 import { continueQuorumRecovery, startRecoveryIfAnnotated } from './recovery.ts'
 import {
   isPodRestarting,
@@ -95,6 +96,7 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   waitForBlockedRollout,
   dependent(planShards, ['UpdatingShards']),
   waitForGrowth,
+  waitWhileSpecIsOverridden,
 ]
 
 /** Returns a check whose blocked step stops all later checks. Only removing an annotation never does. */

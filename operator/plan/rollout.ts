@@ -36,14 +36,16 @@ export function planUnstartablePodRecreation(v: PlannerView): PlannerDecision[] 
     (p) =>
       !p.isTerminating &&
       !p.isReady &&
-      NOT_RUNNING_REASON_PATTERN.test(p.waitingReason) &&
+      // A pod whose Secret or ConfigMap does not exist stays pending without a waiting reason.
+      (NOT_RUNNING_REASON_PATTERN.test(p.waitingReason) ||
+        (p.phase === 'Pending' && isPodPastResponseDeadline(v, p))) &&
       !v.reports.has(p.ordinal),
   )
   return pods.map((pod) =>
     stepDecision(
       { kind: 'delete-pod', podName: pod.name, uid: pod.uid, force: false, cause: 'cannot start' },
       'RollingOut',
-      `${pod.name} is not running (${pod.waitingReason}) and has an outdated template: recreating the pod and keeping its volume`,
+      `${pod.name} is not running (${pod.waitingReason || pod.phase}) and has an outdated template: recreating the pod and keeping its volume`,
     ),
   )
 }

@@ -142,10 +142,6 @@ export function readCaFromSecret(secretObject: KubeObject): StoredCertificateSec
     : { secretObject, caCertPem: atob(ca), caKeyPem: atob(caKey) }
 }
 
-/**
- * Returns the tracker's TLS flags. They belong in the pod template, not the ConfigMap: a restarted container
- * from an older template must not look for files that it has no volume for.
- */
 export function trackerTlsFlags(s: SpecWithDefaults): string[] {
   const { mode, hsts } = s.tls
   if (mode === 'off') return []

@@ -1,16 +1,12 @@
-// Builds the ConfigMap with the replicas' options. It has one file per pod, named after the pod, so that all
-// pods can share one template. Each file holds the replica's identity and join addresses or, for pod 0 of a
-// new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
+// Builds the replicas' options. Those that need a restart are flags in the pod template, so a container that
+// restarts in an outdated pod keeps them. The ConfigMap has one file per pod, named after the pod, so that
+// all pods can share one template. Each file holds the replica's identity and join addresses or, for pod 0 of
+// a new cluster, permission to bootstrap. Cluster-wide settings are only initial values here: after bootstrap
 // they live in the Raft log.
 
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
-import {
-  DESIRED_STATE_HASH_ANNOTATION,
-  ownedObjectMetadata,
-  rootClusterNameOf,
-  shardNumberOf,
-} from '../api/labels.ts'
+import { ownedObjectMetadata, rootClusterNameOf, shardNumberOf } from '../api/labels.ts'
 import {
   CONTROL_API_PORT,
   configMapName,
@@ -22,7 +18,7 @@ import {
 import { MIN_CLUSTER_VERSION, type ObservedBootstrapConfig } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { nonCryptoHashHex } from '../api/units.ts'
+import { parseByteQuantity } from '../api/units.ts'
 
 /** Path at which the ConfigMap with the replicas' options is mounted in the container. */
 export const CONFIG_MOUNT_PATH = '/etc/skep'
@@ -58,7 +54,8 @@ export function buildReplicaConfigMap(
   if (decisions.clusterID !== null) data[CLUSTER_ID_CONFIG_MAP_KEY] = decisions.clusterID
   for (let i = 0; i < Math.max(1, decisions.replicasWhenNotHibernated); i++)
     data[`${replicaPodName(name, i)}.json`] = formatConfigJson({
-      ...sharedTrackerOptions(s),
+      'allow-private-ips': s.allowPrivate,
+      passkeys: s.passkeys,
       ...identityAndJoinOptions(resource, i, decisions),
     })
   return {
@@ -82,36 +79,26 @@ export function readBootstrapConfig(object: KubeObject): ObservedBootstrapConfig
   }
 }
 
-/** Returns the text of the options that all replicas share. In each file, they precede the replica's name. */
-export function readSharedOptions({ data = {} }: KubeObject): string | undefined {
-  const file = Object.keys(data).find((key) => key.endsWith('-0.json'))
-  return file && data[file]!.split('\n  "name":')[0]
+/** Returns the options that need a restart, as the arguments of a container. */
+export function trackerFlags(s: SpecWithDefaults): string[] {
+  return (
+    Object.entries(optionsNeedingRestart(s))
+      .filter(([, value]) => value !== undefined)
+      // Kubernetes would expand $(NAME).
+      .map(([name, value]) => `--${name}=${String(value).replaceAll('$', () => '$$')}`)
+  )
 }
 
-/** Returns the `desired` ConfigMap with the shared options of the `existing` one. */
-export function withSharedOptionsOf(existing: KubeObject | null, desired: KubeObject): KubeObject {
-  const kept = existing && readSharedOptions(existing)
-  if (!kept || kept === readSharedOptions(desired)) return desired
-  const files = Object.entries(desired.data!).map(([key, text]) => [
-    key,
-    text.replace(readSharedOptions(desired)!, () => kept),
-  ])
-  const annotations = { ...desired.metadata.annotations, [DESIRED_STATE_HASH_ANNOTATION]: 'outdated' }
-  return { ...desired, metadata: { ...desired.metadata, annotations }, data: Object.fromEntries(files) }
-}
-
-/** Returns a hash of the options that require a restart when they change. Join addresses are excluded. */
-export function hashOptionsNeedingRestart(s: SpecWithDefaults): string {
-  // The operator changes these cluster-wide settings without a restart.
-  const { 'allow-private-ips': _, passkeys: __, ...rest } = sharedTrackerOptions(s)
-  return nonCryptoHashHex(formatConfigJson(rest))
+/** Returns the `--memory` among the arguments of a tracker container, in bytes. */
+export function parseMemoryFromArgs(args: readonly string[]): number | undefined {
+  return parseByteQuantity(args.find((arg) => arg.startsWith('--memory='))?.split('=')[1] ?? '') ?? undefined
 }
 
 function formatConfigJson(options: Readonly<Record<string, unknown>>): string {
   return `${JSON.stringify(options, null, 2)}\n`
 }
 
-function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
+function optionsNeedingRestart(s: SpecWithDefaults): Record<string, unknown> {
   return {
     ...s.options,
     'udp-port': containerPorts(s).udp,
@@ -131,10 +118,9 @@ function sharedTrackerOptions(s: SpecWithDefaults): Record<string, unknown> {
     'hot-torrent-rate': s.hotTorrentRate,
     'data-dir': DATA_MOUNT_PATH,
     'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
-    memory: s.memory,
+    // Two spellings of one size must give the same template.
+    memory: `${Math.floor((parseByteQuantity(s.memory) ?? 0) / 2 ** 20)}Mi`,
     'max-websockets': s.maxWebSockets,
-    'allow-private-ips': s.allowPrivate,
-    passkeys: s.passkeys,
     ...(s.services.http.trustedProxies.length === 0
       ? {}
       : { 'trusted-proxies': s.services.http.trustedProxies }),

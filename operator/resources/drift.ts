@@ -8,34 +8,52 @@ import { parseQuantity } from '../api/units.ts'
 
 /**
  * Remembers what the API server made of the last apply of each object that it changed. After a restart of
- * the operator, such an object is applied once more.
+ * the operator, such an object is applied once more, unless a policy refuses that.
  */
 export class AdmittedObjects {
   private readonly byName = new Map<string, { readonly hash: string | undefined; readonly fields: unknown }>()
+  /** The objects that this process has applied, or has seen without drift. */
+  private readonly verified = new Set<string>()
 
   /**
    * Records the response to an apply. Returns the path of the first field that the server changed, or null.
    */
   record(desired: KubeObject, response: KubeObject): string | null {
-    const { apiVersion: _, kind, ...fields } = desired
-    const { resourceVersion: __, ...metadata } = desired.metadata
+    const { apiVersion: _, kind: __, ...fields } = desired
+    const { resourceVersion: ___, ...metadata } = desired.metadata
     const path = firstDriftedFieldPath({ ...desired, metadata }, response)
-    const key = `${kind}/${metadata.name}`
+    const key = keyOf(desired)
+    this.verified.add(key)
     if (path === null) this.byName.delete(key)
     else this.byName.set(key, { hash: hashOf(desired), fields: pickLike({ ...fields, metadata }, response) })
     return path
   }
 
+  /**
+   * Records that an apply was refused. If an earlier operator built `actual` from the same spec, nothing can
+   * show whether its differences are mutations, and it is accepted. Otherwise a rollback could never finish.
+   */
+  recordRefusal(desired: KubeObject, actual: KubeObject): void {
+    if (hashOf(desired) === hashOf(actual) && !this.verified.has(keyOf(desired))) this.record(desired, actual)
+  }
+
   /** True if `actual` is neither the desired object nor what the API server made of it. */
   hasDrifted(desired: KubeObject, actual: KubeObject): boolean {
-    if (firstDriftedFieldPath(desired, actual) === null) return false
-    const last = this.byName.get(`${desired.kind}/${desired.metadata.name}`)
+    if (firstDriftedFieldPath(desired, actual) === null) {
+      this.verified.add(keyOf(desired))
+      return false
+    }
+    const last = this.byName.get(keyOf(desired))
     return (
       last === undefined ||
       last.hash !== hashOf(desired) ||
       findMismatchPath(last.fields, actual, '') !== null
     )
   }
+}
+
+function keyOf({ kind, metadata }: KubeObject): string {
+  return `${kind}/${metadata.name}`
 }
 
 export function hashOf({ metadata }: KubeObject): string | undefined {

@@ -6,7 +6,6 @@
 import { extraMemoryBytesFor } from '@skep/wire/tracker/websocket-memory.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import {
-  CONFIG_HASH_ANNOTATION,
   INSTANCE_LABEL,
   METRICS_PORT_ANNOTATION,
   rootClusterNameOf,
@@ -29,8 +28,8 @@ import {
   CONFIG_MOUNT_PATH,
   containerPorts,
   DATA_MOUNT_PATH,
-  hashOptionsNeedingRestart,
   NETWORK_KEY_MOUNT_PATH,
+  trackerFlags,
 } from './config.ts'
 
 /** UID of the image's user. It is numeric so that the kubelet can verify `runAsNonRoot`. */
@@ -95,7 +94,6 @@ export function buildPodTemplate(
           { ...s.commonAnnotations, ...s.pod.annotations }[SAFE_TO_EVICT_ANNOTATION] ?? 'false',
         // A policy may inject a container before this one.
         'kubectl.kubernetes.io/default-container': 'tracker',
-        [CONFIG_HASH_ANNOTATION]: hashOptionsNeedingRestart(s),
         // A full HTTP port would refuse the scrape too.
         [METRICS_PORT_ANNOTATION]: String(HEALTH_PROBE_PORT),
         ...(restart === undefined ? {} : { [USER_ACTION_ANNOTATIONS.rollingRestart]: restart }),
@@ -170,6 +168,7 @@ function buildTrackerContainer(s: SpecWithDefaults): object {
       'tracker',
       '--config',
       `${CONFIG_MOUNT_PATH}/$(POD_NAME).json`,
+      ...trackerFlags(s),
       ...trackerTlsFlags(s),
       ...(hasProxiesFile ? [`--trusted-proxies-file=${PROXIES_MOUNT_PATH}/networks`] : []),
       ...(s.services.http.announces ? [] : ['--http-announces=off']),

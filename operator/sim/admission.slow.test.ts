@@ -130,7 +130,7 @@ test('a cluster scales while a policy refuses its new pod template', async () =>
         if (seconds !== 119) return
         assert.equal(sim.raftGroup.voters().length, 5)
         assert.match(conditionOf(sim, 'Stalled').message, /image is not signed/)
-        assert.match(sim.apiServer.get('ConfigMap', 'n', 't-config')!.data!['t-4.json']!, /512Mi/)
+        assert.ok(sim.raftGroup.processesByPodUid.values().every((p) => p.memoryMiB === 512))
       },
     },
     (object) => {

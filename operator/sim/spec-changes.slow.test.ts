@@ -98,7 +98,7 @@ test('no condition advises a recovery while replicas cannot start', async () => 
     if (seconds === 0) sim.specEditor.setFields({ options: { [MISSING]: 'on' } })
     if (seconds === 10) deleteAllPods(sim)
     if (seconds !== 60) return
-    assert.match(conditionOf(sim, 'Degraded').message, /t-0 is not running.*unknown option/)
+    assert.match(conditionOf(sim, 'Degraded').message, /is not running.*unknown option/)
     assert.doesNotMatch(JSON.stringify(sim.apiServer.get('TrackerCluster', 'n', 't')), /skep.dev\/recover/)
     sim.specEditor.setFields({ options: undefined })
   })
@@ -145,7 +145,7 @@ test('the only replica returns after a volume that cannot be mounted is taken ba
 
 const REFUSED_CHANGES: readonly (readonly [WriteKind, Record<string, unknown>])[] = [
   ['apply StatefulSet', { 'image.tag': '1.2.1', memory: '1Gi', replicas: 5, 'storage.className': 'slow' }],
-  ['apply ConfigMap', { memory: '1Gi', passkeys: 'required', replicas: 5 }],
+  ['apply ConfigMap', { keepalive: '500ms', passkeys: 'required', replicas: 5 }],
   ['apply Service', { 'services.udp.type': 'NodePort' }],
   ['apply PersistentVolumeClaim', { 'storage.size': '4Gi' }],
   ['delete StatefulSet', { commonLabels: { team: 'a' } }],

@@ -453,7 +453,7 @@ spec:
                       pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                       maxLength: 253
                     key:
-                      description: Entry of the Secret that holds the network key. Defaults to network.key.
+                      description: Entry of the Secret secretName that holds the network key. Defaults to network.key.
                       type: string
                       maxLength: 253
                 tls:

@@ -114,6 +114,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
   const requests = requestCountsOf(sources)
   const ready = ticker.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
+  const self = status.members.find((m) => m.isLocalReplica)
   const isFrozen = status.silentMs > MAX_ROLE_AGE_MS
   return {
     name: sources.config.name,
@@ -161,6 +162,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       capacityBytes: BigInt(tableCapacityBytes(store)),
       fill: store.fill,
       memoryBytes: BigInt(store.capacity.memoryMiB * 2 ** 20),
+      offeredMemoryBytes: BigInt((self?.offeredMiB ?? 0) * 2 ** 20),
       growthPendingReason: status.nextGrowth.pendingReason,
     },
     disk: {

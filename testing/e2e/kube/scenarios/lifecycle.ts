@@ -181,9 +181,34 @@ export const autoscaleScenario: Scenario = {
   },
 }
 
+/** Takes a raise back as the last pod starts, when the API server still admits that. */
+async function takeRaiseBackTooLate(context: ScenarioContext): Promise<void> {
+  const labels = `skep.dev/cluster=${CLUSTER_NAME},skep.dev/part=replica`
+  const whyNotRaised = async (): Promise<string | undefined> => {
+    const pods = await context.target.api.list('pods', NAMESPACE, labels)
+    const raised = pods.filter(({ spec }) => JSON.stringify(spec).includes('--memory=640Mi'))
+    return raised.length === 3 ? undefined : `${raised.length} pods have the larger memory`
+  }
+  await setSpec(context, { memory: '640Mi', resources: { limits: { memory: '896Mi' } } })
+  await waitFor('the last pod is created', 240, whyNotRaised)
+  await setSpec(context, { memory: '512Mi', resources: { limits: { memory: '768Mi' } } })
+  await waitFor('the operator reports the table', 120, async () => {
+    const { reason, message } = findCondition(await getClusterStatus(context), 'Degraded')
+    return reason === 'SpecNotApplied' && message.includes('set it to 640Mi') ? undefined : message
+  })
+  const deletePod = async (): Promise<void> => {
+    await context.target.kubectl(['-n', NAMESPACE, 'delete', 'pod', `${CLUSTER_NAME}-0`])
+    await waitFor('the new pod keeps the memory', 60, whyNotRaised)
+    await setSpec(context, { memory: '640Mi', resources: { limits: { memory: '896Mi' } } })
+  }
+  await measureEvent(context, 'pod deleted after a late revert', deletePod, () =>
+    waitUntilHealthy(context, 3, 120),
+  )
+}
+
 export const growthScenario: Scenario = {
   name: 'grow',
-  what: 'a larger spec.memory grows the table, and one that fits no node can be taken back',
+  what: 'a larger spec.memory grows the table, one that fits no node can be taken back, and a late revert is ignored',
   inDefaultTier: false,
   minutes: 8,
   async run(context) {
@@ -211,5 +236,6 @@ export const growthScenario: Scenario = {
     ])
     assert.match(events.out, /grew from 128Mi to 512Mi/)
     await assert.rejects(setSpec(context, { memory: '128Mi' }), /cannot be less than status.memory/)
+    await takeRaiseBackTooLate(context)
   },
 }

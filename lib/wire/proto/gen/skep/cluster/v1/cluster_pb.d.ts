@@ -1521,6 +1521,13 @@ export declare type Table = Message<"skep.cluster.v1.Table"> & {
    * @generated from field: double fill = 11;
    */
   fill: number;
+
+  /**
+   * The size to which this replica agrees to grow the table: its --memory, or 0 if that is unset or does not fit.
+   *
+   * @generated from field: uint64 offered_memory_bytes = 12;
+   */
+  offeredMemoryBytes: bigint;
 };
 
 /**
@@ -1593,6 +1600,13 @@ export declare type TableJson = {
    * @generated from field: double fill = 11;
    */
   fill?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * The size to which this replica agrees to grow the table: its --memory, or 0 if that is unset or does not fit.
+   *
+   * @generated from field: uint64 offered_memory_bytes = 12;
+   */
+  offeredMemoryBytes?: string;
 };
 
 /**
