@@ -52,7 +52,7 @@ export type SpecOverride = {
   readonly problem?: string
 }
 
-/** The Secrets that the pod template mounts. */
+/** The Secrets that a replica's pod mounts. */
 export type MountedSecrets = {
   readonly networkKey: { readonly secretName: string; readonly key: string }
   readonly certificateSecretName: string | undefined

@@ -55,8 +55,8 @@ function trackerArgsOf(pod: PodSpec): readonly string[] {
   return pod?.containers?.find((c) => c.name === 'tracker')?.args ?? []
 }
 
-export function mountedSecretsOf({ spec }: ObjectOfKind<'StatefulSet'>): MountedSecrets {
-  const secretOf = (volume: string) => spec?.template.spec?.volumes?.find((v) => v.name === volume)?.secret
+export function mountedSecretsOf(pod: PodSpec): MountedSecrets {
+  const secretOf = (volume: string) => pod?.volumes?.find((v) => v.name === volume)?.secret
   const { secretName = '', items } = secretOf('key') ?? {}
   return {
     networkKey: { secretName, key: items?.[0]?.key ?? '' },

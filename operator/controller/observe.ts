@@ -152,8 +152,11 @@ async function readSecretOverrides(
   const { api } = context
   const { name } = cluster.metadata
   const set = getOwnedObject(api, cluster, 'StatefulSet', name)
-  if (set === null) return []
-  const { networkKey: mounted, certificateSecretName: mountedCertificate } = mountedSecretsOf(set)
+  // While the StatefulSet is recreated, only its released pods show what it mounted.
+  const pod =
+    set?.spec?.template.spec ?? replicaPodsOf(api, cluster).find((p) => isControlledBy(p, null))?.spec
+  if (pod === undefined) return []
+  const { networkKey: mounted, certificateSecretName: mountedCertificate } = mountedSecretsOf(pod)
   const s = withSpecDefaults(cluster.spec)
   const { secretName = networkKeySecretName(name), key } = s.networkKey
   const readKeys = async (at: typeof mounted): Promise<readonly string[]> => {

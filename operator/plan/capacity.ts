@@ -36,24 +36,27 @@ export function tableBytesOf(observed: ObservedInputs): number {
  * of its members. Only a member that the spec keeps, and whose pod is not about to be replaced, prevents
  * that.
  */
-export function possibleTableBytesOf({ trackerCluster, statefulSet, ...observed }: ObservedInputs): number {
-  if (statefulSet?.memoryBytes === undefined) return 0
+export function possibleTableBytesOf(observed: ObservedInputs): number {
+  const { trackerCluster, statefulSet, bootstrapConfig, pods } = observed
+  // There is no template while the StatefulSet is recreated.
+  const templateBytes = statefulSet?.memoryBytes ?? Math.max(0, ...pods.map((p) => p.memoryBytes ?? 0))
+  const size = statefulSet?.replicasWhenNotHibernated ?? bootstrapConfig?.replicas ?? 0
   const { metadata, spec, status } = trackerCluster
   const { autoscaling, replicas } = withSpecDefaults(spec)
   const kept = autoscaling ? Math.min(status?.desiredReplicas ?? autoscaling.min, autoscaling.max) : replicas
   const reports = observed.members.flatMap(({ report }) => report ?? [])
   const { members = [] } = reports.sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? {}
-  const offers = [...Array(Math.min(kept, statefulSet.replicasWhenNotHibernated)).keys()]
+  const offers = [...Array(Math.min(kept, size)).keys()]
     .filter((i) => members.length === 0 || members.some((m) => m.name === replicaPodName(metadata.name, i)))
     .map((ordinal) => {
-      const pod = observed.pods.find((p) => p.ordinal === ordinal)
+      const pod = pods.find((p) => p.ordinal === ordinal)
       if (pod === undefined && observed.podCreationError !== '') return 0
-      if (pod === undefined || pod.isTerminating) return statefulSet.memoryBytes!
+      if (pod === undefined || pod.isTerminating) return templateBytes
       if (pod.waitingReason !== '') return 0
       const { report } = observed.members.find(({ podUid }) => podUid === pod.uid) ?? {}
       return report?.offeredMemoryBytes ?? pod.memoryBytes ?? 0
     })
-  return offers.length === 0 ? statefulSet.memoryBytes : Math.min(...offers)
+  return offers.length === 0 ? templateBytes : Math.min(...offers)
 }
 
 /** Waits until the table has grown to `spec.memory`. It grows in whole MiB. */

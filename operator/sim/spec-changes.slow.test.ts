@@ -129,6 +129,15 @@ for (const [path, value] of [
     })
   })
 
+test('the network key stays if another is requested while the StatefulSet is recreated', async () => {
+  await simulate({}, 60, ({ apiServer, specEditor }, seconds) => {
+    if (seconds === 0) specEditor.setFields({ 'storage.className': 'slow' })
+    if (apiServer.get('StatefulSet', 'n', 't')?.metadata.finalizers?.includes('orphan'))
+      specEditor.setFields({ 'networkKey.secretName': USER_SECRETS.otherKey })
+    if (seconds === 60) assert.notDeepEqual(specEditor.setFields({ 'networkKey.secretName': undefined }), {})
+  })
+})
+
 test("the network key can move to a user's Secret", async () => {
   const { kubernetes } = await simulate({}, 0, ({ specEditor }, seconds) => {
     if (seconds === 0) specEditor.setFields({ 'networkKey.secretName': USER_SECRETS.sameKey })
