@@ -60,8 +60,12 @@ function syncPod({ apiServer }: TestContext, name: string): void {
   })
 }
 
-/** Sets spec.shards, and reconciles both resources until the first one matches its spec. */
-async function settleWith(context: TestContext, shards: number): Promise<TrackerCluster> {
+/** Sets spec.shards, and reconciles both resources until the first one waits for `reason`. */
+async function settleWith(
+  context: TestContext,
+  shards: number,
+  reason = 'Reconciled',
+): Promise<TrackerCluster> {
   const { apiServer } = context
   const { apiVersion, kind, spec } = apiServer.get('TrackerCluster', 'ns', 'demo')!
   apiServer.serverSideApply({
@@ -74,18 +78,23 @@ async function settleWith(context: TestContext, shards: number): Promise<Tracker
     context.currentTimeMs += 1000
     for (const name of ['demo-s1', 'demo']) syncPod(context, name)
     await reconcileCluster(context, 'ns', 'demo-s1')
-    if ((await reconcileCluster(context, 'ns', 'demo'))?.plan.reason === 'Reconciled')
+    if ((await reconcileCluster(context, 'ns', 'demo'))?.plan.reason === reason)
       return apiServer.get('TrackerCluster', 'ns', 'demo')!
   }
   assert.fail(context.writeAndEventLog.slice(-10).join('\n'))
 }
 
-test('spec.shards 1 -> 2 -> 1 adds and stops a shard behind the same Services', async () => {
+function createContext(): TestContext {
   const context = {
     ...createTestContext(),
     replicaControl: createControlApi('demo'),
     nowMs: (): number => context.currentTimeMs,
   }
+  return context
+}
+
+test('spec.shards 1 -> 2 -> 1 adds and stops a shard behind the same Services', async () => {
+  const context = createContext()
   const { api } = context
   createDemoCluster(context, { replicas: 1, tls: { mode: 'optional' } })
   const specOf = (kind: 'Service' | 'StatefulSet', name: string) =>
@@ -111,4 +120,17 @@ test('spec.shards 1 -> 2 -> 1 adds and stops a shard behind the same Services', 
   assert.equal((await settleWith(context, 1)).status?.shards, undefined)
   assert.equal(specOf('StatefulSet', 'demo-s1').replicas, 0)
   assert.deepEqual([specOf('StatefulSet', 'demo'), specOf('Service', 'demo-udp')], [set, service])
+})
+
+test('a new shard gets the memory of the table if spec.memory is less', async () => {
+  const context = createContext()
+  createDemoCluster(context, { replicas: 1, resources: { limits: { memory: '768Mi' } } })
+  const root = await settleWith(context, 1)
+  context.apiServer.putStatus(root, { ...root.status, memory: '1024Mi' })
+  const { spec } = await settleWith(context, 2, 'SpecNotApplied')
+  assert.equal(spec.memory, undefined)
+  assert.partialDeepStrictEqual(context.api.getCached('TrackerCluster', 'ns', 'demo-s1')!.spec, {
+    memory: '1024Mi',
+    resources: { limits: { memory: '1280Mi' } },
+  })
 })
