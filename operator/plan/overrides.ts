@@ -10,9 +10,10 @@ import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
 import { possibleTableBytesOf, tableBytesOf } from './capacity.ts'
 import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
 
-/** The sizes of the table and the template are rounded to this. */
+/** The sizes of the table and the template are rounded up to this. */
 const MIB = 2 ** 20
 
+/** Returns the resource with the overrides' fields in its spec. */
 export function withOverrides(cluster: TrackerCluster, overrides: readonly SpecOverride[]): TrackerCluster {
   return { ...cluster, spec: Object.assign({}, cluster.spec, ...overrides.map(({ fields }) => fields)) }
 }

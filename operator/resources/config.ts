@@ -18,7 +18,7 @@ import {
 import { MIN_CLUSTER_VERSION, type ObservedBootstrapConfig } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
-import { parseByteQuantity } from '../api/units.ts'
+import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
 
 /** Path at which the ConfigMap with the replicas' options is mounted in the container. */
 export const CONFIG_MOUNT_PATH = '/etc/skep'
@@ -119,7 +119,7 @@ function optionsNeedingRestart(s: SpecWithDefaults): Record<string, unknown> {
     'data-dir': DATA_MOUNT_PATH,
     'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
     // Two spellings of one size must give the same template.
-    memory: `${Math.floor((parseByteQuantity(s.memory) ?? 0) / 2 ** 20)}Mi`,
+    memory: formatMebibytes(parseByteQuantity(s.memory) ?? 0),
     'max-websockets': s.maxWebSockets,
     ...(s.services.http.trustedProxies.length === 0
       ? {}
