@@ -43,6 +43,18 @@ function serviceValues(name: 'udp' | 'http'): Record<string, FieldValues> {
   }
 }
 
+function s3Values(parent: 'restoreFrom' | 'backup'): Record<string, FieldValues> {
+  return {
+    [`${parent}.s3.url`]: temporary('s3://backups'),
+    [`${parent}.s3.endpoint`]: temporary('https://s3.example'),
+    [`${parent}.s3.credentialsSecretName`]: temporary('s3'),
+    [`${parent}.s3.region`]: temporary('eu-west-1'),
+    [`${parent}.s3.roleARN`]: temporary('arn:aws:iam::1:role/backup'),
+    [`${parent}.s3.serverSideEncryption`]: temporary('aws:kms'),
+    [`${parent}.s3.kmsKeyID`]: temporary('alias/backup'),
+  }
+}
+
 /** The values by field path. A test requires an entry for each field of the schema. */
 export const VALUES_BY_SPEC_FIELD: Readonly<Record<string, FieldValues>> = {
   replicas: lasting(1, 2, 3, 5),
@@ -126,10 +138,17 @@ export const VALUES_BY_SPEC_FIELD: Readonly<Record<string, FieldValues>> = {
   replaceAfterSeconds: lasting(30, 60),
   'restoreFrom.backup': temporary('nightly'),
   'restoreFrom.claimName': temporary('backups'),
-  'restoreFrom.s3.url': temporary('s3://backups'),
-  'restoreFrom.s3.endpoint': temporary('https://s3.example'),
-  'restoreFrom.s3.credentialsSecretName': temporary('s3'),
+  ...s3Values('restoreFrom'),
   'restoreFrom.file': temporary('old.skep'),
+  // The simulation does not run the backup controller, so these must only leave the replicas alone.
+  'backup.schedule': temporary('0 3 * * *'),
+  'backup.suspend': temporary(true),
+  'backup.keep': temporary(3),
+  'backup.withCredentials': temporary(true),
+  'backup.storage.claimName': temporary('backups'),
+  'backup.storage.size': temporary('1Gi'),
+  'backup.storage.className': temporary('slow'),
+  ...s3Values('backup'),
 }
 
 export function valuesOf(path: string): unknown[] {
