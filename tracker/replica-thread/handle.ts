@@ -159,6 +159,8 @@ export async function openReplica({
     /** Resolves if the thread exits without having been stopped. */
     whenFailed: failed.promise,
     ...createCommandMethods(send, control),
+    /** Resolves with the CPU time that the thread has used. Rejects if the thread has exited. */
+    cpuUsage: () => worker.cpuUsage(),
     /** Returns the reason why this replica was removed from the cluster, or '' while it is a member. */
     removalReason: () => lastMessageByKind.get('removed') ?? '',
     /**

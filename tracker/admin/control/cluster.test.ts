@@ -435,12 +435,12 @@ test('membership calls reach the replica, and its error messages reach the clien
   const { url, recorded } = await startControlApi(t)
   const cluster = clientWithToken(url)
   assert.equal((await cluster.promoteMembers({ members: ['r1', 'r2'] })).message, 'r1 is now a voter')
-  await cluster.demoteMembers({ members: ['r1'] })
+  await cluster.demoteMembers({ members: ['r1'], successors: ['r2'] })
   await cluster.removeMember({ member: 'r1' })
   await cluster.transferLeadership({})
   assert.deepEqual(recorded.requests, [
     { kind: 'promote', target: ['r1', 'r2'] },
-    { kind: 'demote', target: ['r1'] },
+    { kind: 'demote', target: ['r1'], successors: ['r2'] },
     { kind: 'remove', target: 'r1' },
     { kind: 'transfer', to: '' },
   ])

@@ -42,7 +42,8 @@ export function membershipHandlers(
   }
   return {
     promoteMembers: ({ members }) => submit({ kind: 'promote', target: requireNames(members) }),
-    demoteMembers: ({ members }) => submit({ kind: 'demote', target: requireNames(members) }),
+    demoteMembers: ({ members, successors }) =>
+      submit({ kind: 'demote', target: requireNames(members), successors }),
     removeMember: ({ member }) => submit({ kind: 'remove', target: requireNames([member])[0]! }),
     transferLeadership: ({ member }) => submit({ kind: 'transfer', to: member }),
     async *events({ since, follow }, { signal }) {

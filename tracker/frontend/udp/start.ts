@@ -16,7 +16,13 @@ import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { counterArrayOver, createCounterBuffer, sumCounters, type UdpCounter } from './socket/counters.ts'
+import {
+  counterArrayOver,
+  createCounterBuffer,
+  IDLE_MILLISECONDS,
+  sumCounters,
+  type UdpCounter,
+} from './socket/counters.ts'
 import type { ProxyPortOptions } from './socket/open.ts'
 import { UdpOpenError } from './socket/socket.ts'
 import type { UdpWorkerConfig, UdpWorkerStartupMessage, WorkerLimits } from './worker-messages.ts'
@@ -80,6 +86,8 @@ export type UdpWorkers = {
   readonly receiveBufferBytes: readonly number[]
   /** Returns the counters (socket/counters.ts), summed over all workers. */
   counters(): Record<UdpCounter, number>
+  /** Returns the time for which each worker has slept. A sleep counts once it has ended. */
+  idleMsByWorker(): number[]
   readonly requestCounts: readonly RequestCounts[]
   /** Returns warnings that name the busiest networks while datagrams are being dropped. */
   floodWarnings(): string[]
@@ -151,6 +159,7 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
     counters: () => sumCounters(counts),
+    idleMsByWorker: () => counts.map((each) => each[IDLE_MILLISECONDS]!),
     requestCounts: running.map(({ config }) => new RequestCounts(config.requestCounts)),
     floodWarnings: () => losses.warnings(),
     topTalkers,

@@ -19,7 +19,7 @@ import { ForwardedRequests } from './protocol/forwarded.ts'
 import { PacketHandler } from './protocol/packet.ts'
 import { PendingCommits } from './protocol/pending.ts'
 import { ProxiedPort } from './protocol/proxied.ts'
-import { counterArrayOver, WORKER_SLEEPS } from './socket/counters.ts'
+import { counterArrayOver, IDLE_MILLISECONDS, WORKER_SLEEPS } from './socket/counters.ts'
 import type { EventDrivenSocket } from './socket/dgram.ts'
 import { openUdp } from './socket/mmsg.ts'
 import { openAllSocketsOrNone } from './socket/open.ts'
@@ -146,7 +146,8 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
     if (loop.datagramCount > 0)
       pollDelay = nextBatchDelay(pollDelay, loop.datagramCount, batchStartMs, servingState.undelayedUntilMs)
     loop.datagramCount = 0
-    const delayMs = Math.round(nextBatchAtMs(pollDelay) - monotonicMs())
+    const batchEndMs = monotonicMs()
+    const delayMs = Math.round(nextBatchAtMs(pollDelay) - batchEndMs)
     outcomes.setFrontEndSleeping(true)
     // Sleep, unless commit results have just arrived from the replica thread. If the loop asked for a short
     // sleep, it waits for a read lease or a retry and sleeps regardless.
@@ -161,6 +162,7 @@ async function runWithNativeSockets(config: UdpWorkerConfig): Promise<void> {
     }
     outcomes.setFrontEndSleeping(false)
     batchStartMs = monotonicMs()
+    counts[IDLE_MILLISECONDS]! += batchStartMs - batchEndMs
     loop.scheduleFullPoll(delayMs > 0)
   }
   for (const socket of all) socket.close()
@@ -194,6 +196,7 @@ async function runWithNodeDgram(config: UdpWorkerConfig): Promise<void> {
     const timeout = endMs < Infinity ? SHUTDOWN_POLL_MS : loop.suggestedSleepMs
     const sleep = outcomes.waitForWakeup(timeout)
     if (sleep.async) await sleep.value
+    counts[IDLE_MILLISECONDS] = performance.eventLoopUtilization().idle
     outcomes.setFrontEndSleeping(false)
   }
   for (const socket of all) socket.close()

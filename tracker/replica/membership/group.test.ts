@@ -236,6 +236,21 @@ test('a leaving follower is told that it has left only after the joint configura
   assert.ok(!result.includes('done while still a member'), result.join(', '))
 })
 
+test('the only voter changes places with a learner, and stays a member', async () => {
+  const g = await TestCluster.create()
+  const first = await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))
+  await g.electLeader()
+  const successor = await addMember(g, 2, 'r1')
+  await assertConverged(g)
+  const reply = g.leader!.controller.handleRequest({ kind: 'demote', target: ['r0'], successors: ['r1'] })
+  assert.ok(await g.runUntil(() => successor.replica.isLeader))
+  assert.match((await reply).message, /demoted r0 to learner, and promoted r1 to voter/)
+  assert.ok(await g.runUntil(() => first.replica.confState.learners.includes(1)))
+  await commitNumbers(g, 4)
+  await assertConverged(g)
+  assert.deepEqual(first.replica.confState.voters, [2])
+})
+
 test('removing the last voter promotes a learner in the same change', async () => {
   const g = await TestCluster.create()
   await g.start(identityOf(1, 'r0', [FIRST_MEMBER]))

@@ -192,7 +192,9 @@ function requestOf(c: Case): MembershipRequest {
     }
   if (c.command === 'remove') return { kind: 'remove', target: c.args[0]! }
   if (c.command === 'transfer') return { kind: 'transfer', to: c.args[0] ?? '' }
-  if (c.command === 'promote' || c.command === 'demote') return { kind: c.command, target: c.args }
+  if (c.command === 'promote') return { kind: 'promote', target: c.args }
+  if (c.command === 'demote')
+    return { kind: 'demote', target: c.args, successors: c.options.get('successors')?.split(',') ?? [] }
   throw new Error(`${c.location}: unknown command ${c.command}`)
 }
 
@@ -272,7 +274,11 @@ function runRandomActions(
     } else if (what === 2)
       step = decideMembershipRequest(viewOf(w), { kind: 'promote', target: [pick(a), pick(b)] })
     else if (what === 3)
-      step = decideMembershipRequest(viewOf(w), { kind: 'demote', target: [pick(a), pick(b)] })
+      step = decideMembershipRequest(viewOf(w), {
+        kind: 'demote',
+        target: [pick(a), pick(b)],
+        successors: lagEntries > 0 ? [] : [pick(a + b)],
+      })
     else if (what === 4) step = decideMembershipRequest(viewOf(w), { kind: 'remove', target: pick(a) })
     else if (what === 5) step = decideMembershipRequest(viewOf(w), { kind: 'transfer', to: pick(a) })
     else step = planMembershipChange(viewOf(w))

@@ -46,7 +46,8 @@ export type MembershipRequest =
       readonly number?: number
     }
   | { readonly kind: 'promote'; readonly target: readonly string[] }
-  | { readonly kind: 'demote'; readonly target: readonly string[] }
+  /** `successors` are learners that become voters in the same change. */
+  | { readonly kind: 'demote'; readonly target: readonly string[]; readonly successors?: readonly string[] }
   | { readonly kind: 'remove'; readonly target: string }
   /** Transfers leadership to `to`, or to the best candidate if `to` is ''. */
   | { readonly kind: 'transfer'; readonly to: string }
@@ -63,19 +64,26 @@ export function decideMembershipRequest(v: ClusterView, request: MembershipReque
   if (quorumError !== null) return rejectStep(`cannot change membership without a quorum: ${quorumError}`)
   if (request.kind === 'add') return decideAdd(v, request)
   if (request.kind === 'transfer') return decideTransfer(v, request.to)
-  const ids: number[] = []
-  for (const text of request.kind === 'remove' ? [request.target] : request.target) {
-    const id = resolveMemberId(v, text)
-    if (typeof id === 'string') {
-      // Removal is idempotent, because the client may have missed the first response.
-      const wasRemoved = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
-      return request.kind === 'remove' && wasRemoved ? doneStep(id) : rejectStep(id)
-    }
-    if (!ids.includes(id)) ids.push(id)
-  }
+  if (request.kind === 'remove') return decideRemovalByName(v, request.target)
+  const ids = resolveMemberIds(v, request.target)
+  if (typeof ids === 'string') return rejectStep(ids)
   if (request.kind === 'promote') return decidePromote(v, ids)
-  if (request.kind === 'demote') return decideDemote(v, ids)
-  return decideRemove(v, ids[0]!)
+  const successors = resolveMemberIds(v, request.successors ?? [])
+  return typeof successors === 'string' ? rejectStep(successors) : decideDemote(v, ids, successors)
+}
+
+/** Returns the distinct IDs of these names or IDs, or the error message for the first unknown one. */
+function resolveMemberIds(v: ClusterView, texts: readonly string[]): number[] | string {
+  const ids = texts.map((text) => resolveMemberId(v, text))
+  return ids.find((id) => typeof id === 'string') ?? [...new Set(ids as number[])]
+}
+
+function decideRemovalByName(v: ClusterView, text: string): MembershipStep {
+  const id = resolveMemberId(v, text)
+  if (typeof id === 'number') return decideRemove(v, id)
+  // Removal is idempotent, because the client may have missed the first response.
+  const wasRemoved = v.directory.removed.some((m) => m.name === text || String(m.id) === text)
+  return wasRemoved ? doneStep(id) : rejectStep(id)
 }
 
 export function notLeaderMessageFromView(v: ClusterView): string {
@@ -174,26 +182,31 @@ function decidePromote(v: ClusterView, ids: readonly number[]): MembershipStep {
     return doneStep(
       `${formatMemberNames(v, ids)} ${singularOrPlural(ids, 'is already a voter', 'are already voters')}`,
     )
-  for (const id of wanted)
-    if (!isCaughtUp(v, id))
-      return rejectStep(
-        `${describeLag(v, id)}: a voter that has not caught up would delay commits. Promote it later`,
-      )
   // A learner with the name of a lost voter replaces that voter.
   const replaced = wanted.flatMap((id) => lostVotersWithSameName(v, id))
   const voters = [...v.confState.voters.filter((id) => !replaced.includes(id)), ...wanted]
-  if (voters.length > MAX_VOTERS)
-    return rejectStep(
-      `${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`,
-    )
+  const error = promotionErrorOf(v, wanted, voters)
+  if (error !== null) return rejectStep(error)
   if (voters.length % 2 === 0) return rejectStep(evenVotersAfterPromotionMessage(v, voters, wanted))
-  return confChangeStep(
-    v,
-    voters,
-    withoutLearnerFlag(v, wanted),
-    replaced,
-    `promoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'voter', 'voters')}`,
-  )
+  return confChangeStep(v, voters, withoutLearnerFlag(v, wanted), replaced, promotionMessage(v, wanted))
+}
+
+/** Returns why these learners cannot be promoted, with `voters` as the result, or null if they can. */
+function promotionErrorOf(
+  v: ClusterView,
+  learners: readonly number[],
+  voters: readonly number[],
+): string | null {
+  const lagging = learners.find((id) => !isCaughtUp(v, id))
+  if (lagging !== undefined)
+    return `${describeLag(v, lagging)}: a voter that has not caught up would delay commits. Promote it later`
+  return voters.length > MAX_VOTERS
+    ? `${voters.length} voters would exceed the maximum of ${MAX_VOTERS}; more voters only slow down commits`
+    : null
+}
+
+function promotionMessage(v: ClusterView, ids: readonly number[]): string {
+  return `promoted ${formatMemberNames(v, ids)} to ${singularOrPlural(ids, 'voter', 'voters')}`
 }
 
 function lostVotersWithSameName(v: ClusterView, id: number): number[] {
@@ -214,27 +227,33 @@ function evenVotersAfterPromotionMessage(
   return `${evenVotersMessage(voters.length)}: ${advice}`
 }
 
-function decideDemote(v: ClusterView, ids: readonly number[]): MembershipStep {
+function decideDemote(v: ClusterView, ids: readonly number[], successors: readonly number[]): MembershipStep {
   const wanted = ids.filter((id) => isVoter(v, id))
   if (wanted.length === 0)
     return doneStep(
       `${formatMemberNames(v, ids)} ${singularOrPlural(ids, 'is already a learner', 'are already learners')}`,
     )
-  const voters = v.confState.voters.filter((id) => !wanted.includes(id))
+  const promoted = successors.filter((id) => !isVoter(v, id))
+  const voters = [...v.confState.voters.filter((id) => !wanted.includes(id)), ...promoted]
+  const error = promotionErrorOf(v, promoted, voters)
+  if (error !== null) return rejectStep(error)
   if (voters.length === 0) return rejectStep('cannot demote all voters: at least one voter must remain')
   if (voters.length % 2 === 0)
     return rejectStep(
       `${evenVotersMessage(voters.length)}: ` +
         `demote a second voter at the same time (one of ${formatMemberNames(v, sortIdsByMemberName(v, voters))})`,
     )
-  if (wanted.includes(v.selfId)) return decideTransferToBestVoter(v, voters, 'demoted')
+  // If only a successor can take over, the leader transfers leadership during the joint change (plan.ts).
+  if (wanted.includes(v.selfId) && (promoted.length === 0 || pickBestLeader(v, voters) !== null))
+    return decideTransferToBestVoter(v, voters, 'demoted')
   const records = wanted.map((id) => ({ ...memberOf(v, id), learner: true }))
+  const message = `demoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'learner', 'learners')}`
   return confChangeStep(
     v,
     voters,
-    records,
+    [...records, ...withoutLearnerFlag(v, promoted)],
     [],
-    `demoted ${formatMemberNames(v, wanted)} to ${singularOrPlural(wanted, 'learner', 'learners')}`,
+    promoted.length === 0 ? message : `${message}, and ${promotionMessage(v, promoted)}`,
   )
 }
 

@@ -48,6 +48,7 @@ const SAMPLE_REPLICA_STATS = {
   serving: true,
   changeWaitMs: 250,
   failedShare: 0.5,
+  utilization: { serving: 0.5, commits: 0.1, droppedShare: 0 },
 } as ReplicaStats
 
 const requestCounts = new RequestCounts()

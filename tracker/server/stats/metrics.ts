@@ -229,6 +229,15 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     fromReplica((r) => r.failedShare),
   ),
   defineGauge(
+    'skep_utilization_ratio',
+    'Share of the capacity for serving clients and for commits that was used in the last 10 seconds',
+    ({ replicaStats }) => {
+      const { serving, commits } = replicaStats?.utilization ?? {}
+      return serving === undefined ? null : { serving, commits: commits! }
+    },
+    'work',
+  ),
+  defineGauge(
     'skep_serving',
     '1 while the replica has a valid lease and serves announces',
     fromReplica((r) => Number(r.serving)),

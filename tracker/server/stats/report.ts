@@ -18,7 +18,11 @@ export function startStatusReporter(sources: StatsSources, readHealth: () => Pro
   const ticker = startTicker(sources)
   const metrics = createMetrics(
     () => localStatsOf(sources),
-    async () => ({ ...replicaStatsOf(await ticker.readStatus()), failedShare: ticker.results.failedShare }),
+    async () => ({
+      ...replicaStatsOf(await ticker.readStatus()),
+      failedShare: ticker.results.failedShare,
+      utilization: ticker.utilization(),
+    }),
     readHealth,
   )
   const shardRoutes = new ShardRoutes(sources.store)

@@ -13,13 +13,14 @@ import type { SwarmTotals } from '../../shard/api/totals.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { UNITS_PER_PAGE } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import type { SharedReplicaState } from '../../threads/state.ts'
+import { monotonicMs, type SharedReplicaState } from '../../threads/state.ts'
 import type { PeriodicBackups } from '../backups/periodic.ts'
 import type { ControlListener } from '../listeners/control-listener.ts'
 import type { HttpPort } from '../listeners/http.ts'
 import type { Reading } from './history.ts'
 import { requestResultsOf } from './results.ts'
 import type { PeerTotalsScanner } from './table-scan.ts'
+import type { UsageSample } from './utilization.ts'
 
 /** The parts of a running replica that statistics and probes read. */
 export type StatsSources = {
@@ -64,6 +65,24 @@ export function countersOf(sources: StatsSources) {
     udp: sources.udp.counters(),
     http: sources.http?.counters(),
     webSocket: sources.http?.webSocketCounters(),
+  }
+}
+
+export function usageSampleOf(sources: StatsSources, replicaThreadCpu: NodeJS.CpuUsage): UsageSample {
+  const counters = countersOf(sources)
+  const { announces, scrapes, udp } = counters
+  const cpuMs = ({ user, system }: NodeJS.CpuUsage) => (user + system) / 1000
+  return {
+    atMs: monotonicMs(),
+    processCpuMs: cpuMs(process.cpuUsage()),
+    replicaThreadCpuMs: cpuMs(replicaThreadCpu),
+    idleMsByServingThread: [performance.eventLoopUtilization().idle, ...sources.udp.idleMsByWorker()],
+    servedCount: requestResultsOf(counters).served,
+    droppedCount:
+      totalOf(announces, ['shed', 'expired']) +
+      totalOf(scrapes, ['expired']) +
+      udp.socketDrops +
+      udp.backlogDropped,
   }
 }
 

@@ -26,6 +26,7 @@ import { monotonicMs, SERVING, STARTING, STOPPING } from '../../threads/state.ts
 import { rejectedConnectionWarnings } from './rejected-connections.ts'
 import { countersOf, requestCountsOf, responseCountOf, type StatsSources, tableStatsOf } from './sources.ts'
 import { silentThreadMessage, type Ticker } from './tick.ts'
+import type { Utilization } from './utilization.ts'
 
 /** The status warns of a member whose wall clock differs by more than this. A reading is up to 3 s old. */
 const MAX_CLOCK_OFFSET_MS = 10_000
@@ -115,6 +116,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
   const ready = ticker.checkReadiness()
   const leader = status.members.find((m) => m.id === status.leaderId)
   const self = status.members.find((m) => m.isLocalReplica)
+  const utilization = ticker.utilization()
   const isFrozen = status.silentMs > MAX_ROLE_AGE_MS
   return {
     name: sources.config.name,
@@ -180,6 +182,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       sharedAddress: ticker.hiddenAddresses.sharedAddress,
       committedBatches: BigInt(status.committedBatchCount),
       commitWaitSeconds: status.commitLatencySumMs / 1000,
+      ...(utilization && { utilization: { ...utilization, webSockets: usedWebSocketShareOf(sources) } }),
     },
     ready: ready.ok,
     notReady: ready.ok ? '' : ready.reason,
@@ -192,6 +195,10 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       ...(sources.http?.warnings() ?? []),
     ],
   }
+}
+
+function usedWebSocketShareOf({ http }: StatsSources): number {
+  return (http?.webSocketCounters().socketsNow ?? 0) / (http?.counters().maxWebSocketsNow || 1)
 }
 
 function memberMessageOf(member: MemberStatus): MessageInitShape<typeof MemberSchema> {
@@ -237,7 +244,10 @@ function transferMessageOf(t: TransferStatus): MessageInitShape<typeof TransferS
 }
 
 export type LocalStats = ReturnType<typeof localStatsOf>
-export type ReplicaStats = ReturnType<typeof replicaStatsOf> & { readonly failedShare: number }
+export type ReplicaStats = ReturnType<typeof replicaStatsOf> & {
+  readonly failedShare: number
+  readonly utilization: Utilization | undefined
+}
 
 /** Returns the values of the metrics that do not come from the replica thread. */
 export function localStatsOf(sources: StatsSources) {

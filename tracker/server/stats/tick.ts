@@ -37,7 +37,9 @@ import {
   requestCountsOf,
   responseCountOf,
   type StatsSources,
+  usageSampleOf,
 } from './sources.ts'
+import { readCpuLimit, UtilizationMeter } from './utilization.ts'
 
 const SECOND_MS = 1000
 /**
@@ -121,6 +123,8 @@ export function startTicker(sources: StatsSources) {
   let statusReadAtMs = 0
   const readThreadStatus = withReadDeadline(replica.status)
   const results = new ResultMeter()
+  const usage = new UtilizationMeter()
+  const readThreadCpu = withReadDeadline(replica.cpuUsage)
   const hiddenAddresses = new HiddenAddressMeter()
   const reportedFault = () => results.fault || (hiddenAddresses.sharedAddress && 'addresses_hidden')
   let readyGraceMs = READY_WITHOUT_LEASE_GRACE_MS
@@ -197,6 +201,12 @@ export function startTicker(sources: StatsSources) {
     )
     // The read fails if the replica thread has exited. Its `failed` promise reports why.
     readStatus().then(onStatus, () => {})
+    // Replaying the log is no load that lasts.
+    if (lastServingAtMs > Number.NEGATIVE_INFINITY)
+      readThreadCpu().then(
+        ([cpu]) => usage.add(usageSampleOf(sources, cpu)),
+        () => {},
+      )
   }
 
   /** Returns the replica thread's status. While that thread does not respond, it is the last one. */
@@ -277,6 +287,8 @@ export function startTicker(sources: StatsSources) {
   const shardRoutes = new ShardRoutes(sources.store)
   return {
     results,
+    // The limit of a pod can change while it runs.
+    utilization: () => usage.utilization(readCpuLimit()),
     hiddenAddresses,
     readStatus,
     history: (period: HistoryPeriod) => ({

@@ -24,6 +24,7 @@ export const UDP_COUNTER_HELP = {
     "Datagrams dropped because the kernel's receive buffer (or, without native sockets, the worker's) was full",
   batches: 'System calls that received at least one datagram',
   sleeps: 'Number of times that the worker slept',
+  idleMilliseconds: 'Time for which the workers slept',
   proxied: 'Datagrams that proxies forwarded for clients',
   proxiedUntrusted: 'Datagrams to the proxy port from untrusted addresses (dropped)',
   proxiedMalformed: 'Datagrams from proxies with a malformed or incomplete PROXY header (dropped)',
@@ -65,6 +66,7 @@ export const DROPPED_SEND_BUFFER_FULL = COUNTER_INDEX.sendDropped
 export const RECEIVE_BUFFER_DROPS = COUNTER_INDEX.socketDrops
 export const RECEIVED_BATCHES = COUNTER_INDEX.batches
 export const WORKER_SLEEPS = COUNTER_INDEX.sleeps
+export const IDLE_MILLISECONDS = COUNTER_INDEX.idleMilliseconds
 export const PROXIED_DATAGRAMS = COUNTER_INDEX.proxied
 export const FROM_UNTRUSTED_PROXY = COUNTER_INDEX.proxiedUntrusted
 export const MALFORMED_PROXY_HEADERS = COUNTER_INDEX.proxiedMalformed

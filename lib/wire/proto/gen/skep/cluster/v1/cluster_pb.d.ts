@@ -1730,6 +1730,13 @@ export declare type Load = Message<"skep.cluster.v1.Load"> & {
    * @generated from field: string shared_address = 10;
    */
   sharedAddress: string;
+
+  /**
+   * Absent until the replica has served for 10 seconds.
+   *
+   * @generated from field: skep.cluster.v1.Utilization utilization = 11;
+   */
+  utilization?: Utilization | undefined;
 };
 
 /**
@@ -1785,6 +1792,13 @@ export declare type LoadJson = {
    * @generated from field: string shared_address = 10;
    */
   sharedAddress?: string;
+
+  /**
+   * Absent until the replica has served for 10 seconds.
+   *
+   * @generated from field: skep.cluster.v1.Utilization utilization = 11;
+   */
+  utilization?: UtilizationJson;
 };
 
 /**
@@ -1792,6 +1806,86 @@ export declare type LoadJson = {
  * Use `create(LoadSchema)` to create a new message.
  */
 export declare const LoadSchema: GenMessage<Load, {jsonType: LoadJson}>;
+
+/**
+ * How much of its capacity a replica has used in the last 10 seconds. All values are from 0 to 1.
+ *
+ * @generated from message skep.cluster.v1.Utilization
+ */
+export declare type Utilization = Message<"skep.cluster.v1.Utilization"> & {
+  /**
+   * The share of the time in which the busiest thread that serves clients was running, throttled or waiting for
+   * a CPU. If it is higher: the used share of the cgroup's CPU limit, both without the replica thread's part.
+   *
+   * @generated from field: double serving = 1;
+   */
+  serving: number;
+
+  /**
+   * The CPU time of the replica thread, which commits and applies changes, as a share of one core or of a
+   * lower CPU limit.
+   *
+   * @generated from field: double commits = 2;
+   */
+  commits: number;
+
+  /**
+   * The share of the requests that were shed, came too late or did not fit into a receive buffer.
+   *
+   * @generated from field: double dropped_share = 3;
+   */
+  droppedShare: number;
+
+  /**
+   * The WebSockets that are open now, as a share of their limit.
+   *
+   * @generated from field: double web_sockets = 4;
+   */
+  webSockets: number;
+};
+
+/**
+ * How much of its capacity a replica has used in the last 10 seconds. All values are from 0 to 1.
+ *
+ * @generated from message skep.cluster.v1.Utilization
+ */
+export declare type UtilizationJson = {
+  /**
+   * The share of the time in which the busiest thread that serves clients was running, throttled or waiting for
+   * a CPU. If it is higher: the used share of the cgroup's CPU limit, both without the replica thread's part.
+   *
+   * @generated from field: double serving = 1;
+   */
+  serving?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * The CPU time of the replica thread, which commits and applies changes, as a share of one core or of a
+   * lower CPU limit.
+   *
+   * @generated from field: double commits = 2;
+   */
+  commits?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * The share of the requests that were shed, came too late or did not fit into a receive buffer.
+   *
+   * @generated from field: double dropped_share = 3;
+   */
+  droppedShare?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * The WebSockets that are open now, as a share of their limit.
+   *
+   * @generated from field: double web_sockets = 4;
+   */
+  webSockets?: number | "NaN" | "Infinity" | "-Infinity";
+};
+
+/**
+ * Describes the message skep.cluster.v1.Utilization.
+ * Use `create(UtilizationSchema)` to create a new message.
+ */
+export declare const UtilizationSchema: GenMessage<Utilization, {jsonType: UtilizationJson}>;
 
 /**
  * @generated from message skep.cluster.v1.WatchRequest
@@ -3319,6 +3413,13 @@ export declare type DemoteMembersRequest = Message<"skep.cluster.v1.DemoteMember
    * @generated from field: repeated string members = 1;
    */
   members: string[];
+
+  /**
+   * Names or IDs of learners that become voters in the same change.
+   *
+   * @generated from field: repeated string successors = 2;
+   */
+  successors: string[];
 };
 
 /**
@@ -3331,6 +3432,13 @@ export declare type DemoteMembersRequestJson = {
    * @generated from field: repeated string members = 1;
    */
   members?: string[];
+
+  /**
+   * Names or IDs of learners that become voters in the same change.
+   *
+   * @generated from field: repeated string successors = 2;
+   */
+  successors?: string[];
 };
 
 /**
