@@ -101,7 +101,7 @@ cluster:
   # -- Number of tracker pods, or external to keep the current number and leave it to `kubectl scale` or an autoscaler.
   replicas: 3
   autoscaling:
-    # -- Scale with the announce rate instead, by default from 3 to 9 replicas (kubectl explain tc.spec.autoscaling). If unset, any other value under cluster.autoscaling enables it.
+    # -- Scale with the load instead, by default from 3 to 9 replicas (kubectl explain tc.spec.autoscaling). If unset, any other value under cluster.autoscaling enables it.
     enabled: null
   # -- Number of shards, each with cluster.replicas pods and a share of the torrents. If unset, there is one.
   shards: null

@@ -634,8 +634,8 @@ spec:
                   type: boolean
                   default: false
                 autoscaling:
-                  description: Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size
-                    given by replicas.
+                  description: Scales the number of replicas with their load. If unset, the cluster has the fixed size given by
+                    replicas.
                   type: object
                   properties:
                     min:
@@ -652,14 +652,21 @@ spec:
                       maximum: 32
                       format: int32
                       default: 9
+                    targetUtilizationPercent:
+                      description: Target for the mean utilization of the replicas' serving threads, CPU limits and WebSocket
+                        limits. The cluster scales up above the target, and down well below it. Defaults to
+                        70.
+                      type: integer
+                      minimum: 10
+                      maximum: 90
+                      format: int32
+                      default: 70
                     announcesPerSecondPerReplica:
-                      description: Target announce rate per replica. The cluster scales up when the rate is above the target and
-                        down when it is well below. Defaults to 20000.
+                      description: Additional target for the announce rate per replica.
                       type: integer
                       minimum: 1
                       maximum: 100000000
                       format: int32
-                      default: 20000
                     memoryPercent:
                       description: Swarm table usage, in percent, above which the status warns that the cluster needs more memory
                         rather than more replicas. Defaults to 85.
@@ -676,7 +683,8 @@ spec:
                       format: int32
                       default: 30
                     downAfterSeconds:
-                      description: Seconds that the load must stay low before scaling down. Defaults to 300.
+                      description: Seconds that the load must stay low before scaling down. They double, up to four times, whenever
+                        the cluster has to grow again within an hour. Defaults to 300.
                       type: integer
                       minimum: 0
                       maximum: 86400
@@ -1357,6 +1365,17 @@ spec:
                     lastChange:
                       description: Time at which the autoscaler last changed the replica count (RFC 3339).
                       type: string
+                    lastDirection:
+                      description: Direction of that change.
+                      type: string
+                      enum:
+                        - Up
+                        - Down
+                    reversals:
+                      description: Number of consecutive scale-downs that were reversed within an hour. Each doubles the delay of
+                        the next.
+                      type: integer
+                      format: int64
                 networkKey:
                   description: Progress of the network key rotation.
                   type: object

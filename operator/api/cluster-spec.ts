@@ -367,11 +367,15 @@ const AUTOSCALING_SCHEMA = withCelRules(
   v.object({
     min: fieldWithCrdDefault(REPLICA_COUNT_SCHEMA, 3, 'Minimum number of replicas.'),
     max: fieldWithCrdDefault(REPLICA_COUNT_SCHEMA, 9, 'Maximum number of replicas.'),
-    announcesPerSecondPerReplica: fieldWithCrdDefault(
+    targetUtilizationPercent: fieldWithCrdDefault(
+      integerInRange(10, 90),
+      70,
+      "Target for the mean utilization of the replicas' serving threads, CPU limits and WebSocket limits. " +
+        'The cluster scales up above the target, and down well below it.',
+    ),
+    announcesPerSecondPerReplica: optionalField(
       integerInRange(1, 100_000_000),
-      20_000,
-      'Target announce rate per replica. The cluster scales up when the rate is above the target and ' +
-        'down when it is well below.',
+      'Additional target for the announce rate per replica.',
     ),
     memoryPercent: fieldWithCrdDefault(
       integerInRange(1, 100),
@@ -387,7 +391,7 @@ const AUTOSCALING_SCHEMA = withCelRules(
     downAfterSeconds: fieldWithCrdDefault(
       integerInRange(0, 86_400),
       300,
-      'Seconds that the load must stay low before scaling down.',
+      'Seconds that the load must stay low before scaling down. They double, up to four times, whenever the cluster has to grow again within an hour.',
     ),
   }),
   {
@@ -666,7 +670,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   ),
   autoscaling: optionalField(
     AUTOSCALING_SCHEMA,
-    'Scales the number of replicas with the announce rate. If unset, the cluster has the fixed size ' +
+    'Scales the number of replicas with their load. If unset, the cluster has the fixed size ' +
       'given by replicas.',
   ),
   resources: optionalField(

@@ -108,6 +108,11 @@ const AUTOSCALING_STATUS_SCHEMA = v.object({
     STRING_SCHEMA,
     'Time at which the autoscaler last changed the replica count (RFC 3339).',
   ),
+  lastDirection: optionalField(v.picklist(['Up', 'Down']), 'Direction of that change.'),
+  reversals: optionalField(
+    INT64_SCHEMA,
+    'Number of consecutive scale-downs that were reversed within an hour. Each doubles the delay of the next.',
+  ),
 })
 
 const KEY_ROTATION_STATUS_SCHEMA = v.object({

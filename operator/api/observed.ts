@@ -330,6 +330,8 @@ export type ReplicaStatusReport = {
   readonly removalReason: string
   readonly members: readonly RaftMember[]
   readonly announcesPerSecond: number
+  /** Shares from 0 to 1, as `Utilization` in cluster.proto. Absent until the replica has served for 10 s. */
+  readonly utilization?: Readonly<Record<'serving' | 'commits' | 'droppedShare' | 'webSockets', number>>
   /** Number of announces since the replica started. */
   readonly announceCount: number
   readonly privateIpAnnounceCount: number

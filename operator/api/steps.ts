@@ -104,7 +104,13 @@ export type ReconcileStep =
     }
   /** Promotes Raft learners to voters. The request is sent to `requestPodName`, the leader's pod. */
   | { readonly kind: 'promote'; readonly requestPodName: string; readonly memberIDs: readonly string[] }
-  | { readonly kind: 'demote'; readonly requestPodName: string; readonly memberIDs: readonly string[] }
+  | {
+      readonly kind: 'demote'
+      readonly requestPodName: string
+      readonly memberIDs: readonly string[]
+      /** Learners that become voters in the same change. */
+      readonly successorIDs?: readonly string[]
+    }
   | {
       readonly kind: 'remove-member'
       readonly requestPodName: string
@@ -117,11 +123,6 @@ export type ReconcileStep =
       readonly newLeaderID: string
       readonly memberName: string
     }
-  /**
-   * Drains the replica in pod `requestPodName`. The replica then fails its readiness probe, which removes it
-   * from the Services, but keeps serving. `cancelsDrain` reverses this.
-   */
-  | { readonly kind: 'drain'; readonly requestPodName: string; readonly cancelsDrain: boolean }
   /**
    * One phase of key rotation: `add` appends a new key, `swap` makes it the active key, and `drop` removes
    * the old key.

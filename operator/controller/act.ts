@@ -82,7 +82,6 @@ export async function executeStep(
     case 'demote':
     case 'remove-member':
     case 'transfer':
-    case 'drain':
     case 'change-shards':
       await sendControlApiRequest(writer, step)
       break

@@ -142,13 +142,14 @@ function sendStep(client: ControlClient, step: ControlApiStep): Promise<object &
     case 'promote':
       return client.promoteMembers({ members: [...step.memberIDs] }, options)
     case 'demote':
-      return client.demoteMembers({ members: [...step.memberIDs] }, options)
+      return client.demoteMembers(
+        { members: [...step.memberIDs], successors: [...(step.successorIDs ?? [])] },
+        options,
+      )
     case 'remove-member':
       return client.removeMember({ member: step.memberID }, options)
     case 'transfer':
       return client.transferLeadership({ member: step.newLeaderID }, options)
-    case 'drain':
-      return client.drain({ undo: step.cancelsDrain }, options)
     case 'change-shards':
       return step.action === 'add'
         ? client.addShards({ shards: [...step.shards] }, options)
@@ -258,6 +259,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     ),
     // This 0 is a placeholder. The caller computes the announce rate from two samples of the counter.
     announcesPerSecond: 0,
+    ...(load?.utilization && { utilization: load.utilization }),
     announceCount: bigintToNumber(load?.announces),
     privateIpAnnounceCount: bigintToNumber(load?.announcesPrivate),
     sharedAddress: load?.sharedAddress ?? '',

@@ -37,13 +37,13 @@ export function buildPlannerView(observed: ObservedCluster, nowMs: number): Plan
   const readReplicas =
     leader === null ? (status.readReplicas ?? 0) : (leader.statusReport.shard?.readReplicas ?? 0)
   const desired = capDesiredReplicas(
-    computeDesiredScale(
-      withReadReplicas(spec, readReplicas),
+    computeDesiredScale(withReadReplicas(spec, readReplicas), {
       status,
-      [...reports.values()],
-      observed.statefulSet?.replicasWhenNotHibernated ?? null,
+      reports: [...reports.values()],
+      pods: observed.pods,
+      size: observed.statefulSet?.replicasWhenNotHibernated ?? null,
       nowMs,
-    ),
+    }),
     maxSchedulableReplicas(observed, spec),
   )
   return {

@@ -1,14 +1,76 @@
-// Determines the capacity of the swarm table. A larger `spec.memory` needs no step of its own: it changes the
-// pod template, and the replicas grow the table after the rollout.
+// Reports the capacity of the swarm table, and what to do about an overload. A larger `spec.memory` needs no
+// step of its own: it changes the pod template, and the replicas grow the table after the rollout.
 
 import { requiredMemoryMiBIn } from '@skep/wire/tracker/table-memory.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { replicaPodName } from '../api/names.ts'
 import type { ObservedInputs } from '../api/observed.ts'
 import type { PlannedKubeEvent } from '../api/steps.ts'
+import { type ConditionState, conditionState } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
 import { recordedClusterId } from './decisions.ts'
-import { type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
+import { type Bottleneck, findBottleneck, relativeLoadOf, saturatedReplicasOf } from './load.ts'
+import { maxSchedulableReplicas } from './multicast.ts'
+import { joinNames, type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
+
+const TABLE_REMEDY = 'every replica holds the whole table, so raise spec.memory instead of adding replicas'
+const BOTTLENECK_REMEDIES: Record<Bottleneck, (names: string) => string> = {
+  disk: (names) => `more replicas would not help, so give ${names} a faster volume`,
+  table: () => TABLE_REMEDY,
+  commits: (names) =>
+    `commits take most of the CPU time of ${names}: every replica applies every change, so raise spec.shards or the CPU limit instead of adding replicas`,
+}
+
+/**
+ * Returns the Degraded condition for a lack of capacity, or null if there is none. A `fault` of the health
+ * keeps its reason, and gets the remedy.
+ */
+export function overloadCondition(v: PlannerView, fault: ConditionState | null): ConditionState | null {
+  const overload = findOverload(v)
+  if (fault === null) return overload ?? tableWarningOf(v)
+  return overload === null ? fault : { ...fault, message: `${fault.message}; ${overload.message}` }
+}
+
+function findOverload(v: PlannerView): ConditionState | null {
+  const reports = [...v.reports.values()]
+  const bottleneck = findBottleneck(reports)
+  if (bottleneck !== null)
+    return conditionState(
+      'True',
+      'Overloaded',
+      BOTTLENECK_REMEDIES[bottleneck.kind](joinNames(bottleneck.replicas)),
+    )
+  const saturated = saturatedReplicasOf(reports)
+  if (saturated.length === 0) return null
+  return conditionState(
+    'True',
+    'Overloaded',
+    `${joinNames(saturated)} cannot keep up with the requests: ${saturationRemedyOf(v)}`,
+  )
+}
+
+function saturationRemedyOf({ spec, observed, reports, desiredScale }: PlannerView): string {
+  const { autoscaling } = spec
+  const orMoreCpu = 'or give the replicas more CPU'
+  if (desiredScale.replicas >= maxSchedulableReplicas(observed, spec)) return `add nodes, ${orMoreCpu}`
+  if (autoscaling === undefined) return `raise spec.replicas, set spec.autoscaling, ${orMoreCpu}`
+  if (relativeLoadOf([...reports.values()], autoscaling)!.ratio <= 1)
+    return 'the other replicas have room, so check how the load balancer spreads the clients'
+  return desiredScale.replicas < autoscaling.max
+    ? 'the autoscaler adds replicas if this lasts'
+    : `raise spec.autoscaling.max, ${orMoreCpu}`
+}
+
+function tableWarningOf({ spec, reports }: PlannerView): ConditionState | null {
+  const percent = 100 * Math.max(0, ...reports.values().map((r) => r.swarmTableUsedFraction))
+  return spec.autoscaling !== undefined && percent > spec.autoscaling.memoryPercent
+    ? conditionState(
+        'True',
+        'TableNearlyFull',
+        `the swarm table is ${Math.round(percent / 5) * 5}% full: ${TABLE_REMEDY}`,
+      )
+    : null
+}
 
 /** Returns `status.memory`, below which the API server rejects `spec.memory`. */
 export function tableMemoryOf(v: PlannerView): string | undefined {

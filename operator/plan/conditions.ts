@@ -8,7 +8,7 @@ import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus 
 import { type ConditionState, conditionState, nextCondition } from '../api/types.ts'
 import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
-import { tableMemoryOf } from './capacity.ts'
+import { overloadCondition, tableMemoryOf } from './capacity.ts'
 import { certificatesReadyCondition } from './certificates.ts'
 import { type ClusterHealth, clusterHealthOf } from './health.ts'
 import { servicesReadyCondition } from './infrastructure.ts'
@@ -205,13 +205,11 @@ function degradedCondition(
     )
       return conditionState('True', 'PodCannotStart', why)
   }
-  return fault ?? capacityCondition(v)
+  return overloadCondition(v, fault) ?? capacityCondition(v)
 }
 
 /** Computes the Degraded condition of a cluster whose replicas all run. */
 function capacityCondition(v: PlannerView): ConditionState {
-  if (v.desiredScale.tableFullWarning !== '')
-    return conditionState('True', 'TableNearlyFull', v.desiredScale.tableFullWarning)
   const maxReplicas = maxSchedulableReplicas(v.observed, v.spec)
   if (v.spec.autoscaling === undefined && v.spec.replicas > maxReplicas)
     return conditionState(

@@ -238,7 +238,6 @@ function removalKeepsQuorum(v: PlannerView, m: RaftMemberWithHealth): boolean {
  * the Services, clients are routed to a replica that may no longer respond.
  */
 const REQUEUE_AFTER_MEMBER_REMOVAL_MS = 100
-const REQUEUE_WHILE_DRAINING_MS = 250
 
 function removeMemberDecision(
   leader: RaftLeader,
@@ -261,7 +260,7 @@ function removeMemberDecision(
 export function planPromotionOrDemotion(v: PlannerView): PlannerDecision | null {
   const leader = v.leader!
   const now = votersOf(v)
-  if (leaderRemovedByScaleDown(v) !== null) return null
+  if (now.some((m) => isScaledAway(v, m))) return planFinalVoters(v)
   const ready = learnersReadyForPromotion(v)
   const target = Math.min(v.desiredVoterCount, largestOddAtMost(now.length + ready.length))
   if (target > now.length) {
@@ -274,28 +273,81 @@ export function planPromotionOrDemotion(v: PlannerView): PlannerDecision | null 
   }
   const limit = Math.min(now.length, Math.max(v.desiredVoterCount, largestOddAtMost(target)))
   if (limit >= now.length) return null
-  const kept = chooseSpreadVoters(
+  return changeVotersDecision(
     v,
-    now.filter((m) => m.isLeader),
-    now,
-    limit,
+    chooseSpreadVoters(
+      v,
+      now.filter((m) => m.isLeader),
+      now,
+      limit,
+    ),
   )
-  const demoted = now.filter((m) => !kept.includes(m))
-  if (tolerableVoterFailures(kept) < 0)
+}
+
+/** True if the desired size no longer includes the member's pod. */
+function isScaledAway(v: PlannerView, m: RaftMemberWithHealth): boolean {
+  return m.podOrdinal !== null && m.podOrdinal >= v.desiredScale.replicas
+}
+
+/**
+ * Begins a scale-down with one change to the voters that the cluster will have at its end. Returns null while
+ * a replica that is needed for that may still recover.
+ */
+function planFinalVoters(v: PlannerView): PlannerDecision | null {
+  const leader = v.leader!
+  const candidates = [...votersOf(v).filter((m) => !isScaledAway(v, m)), ...learnersReadyForPromotion(v)]
+  const usable = candidates.filter((m) => m.isReachableFromLeader)
+  const mayRecover = (ordinal: number) =>
+    !usable.some((m) => m.podOrdinal === ordinal) && !hasFailed(v, ordinal)
+  const ordinals = Array.from({ length: v.desiredScale.replicas }, (_, i) => i)
+  if (usable.length === 0 || (usable.length < v.desiredVoterCount && ordinals.some(mayRecover))) return null
+  const stayingLeader = candidates.filter((m) => m.isLeader)
+  const to = stayingLeader.length === 0 ? chooseNextLeader(v, v.desiredScale.replicas) : null
+  if (to !== null)
+    return stepDecision(
+      { kind: 'transfer', requestPodName: leader.podName, newLeaderID: to.id, memberName: to.name },
+      'ScalingDown',
+      `transferring leadership from ${leader.podName} to ${to.name} before scaling down`,
+    )
+  const count = Math.min(v.desiredVoterCount, largestOddAtMost(candidates.length))
+  const voters = chooseSpreadVoters(v, stayingLeader, candidates, count)
+  // A leaving leader passes its role to a promoted learner during the change.
+  return voters.some((m) => m.isLeader || !m.isVoter) ? changeVotersDecision(v, voters) : null
+}
+
+/** True if the replica has been unready or unreachable for longer than a restart takes. */
+function hasFailed(v: PlannerView, ordinal: number): boolean {
+  const pod = v.pods.get(ordinal)
+  const unreadySinceMs = pod?.isReady === false ? (pod.readinessChangedAtMs ?? pod.createdAtMs) : v.nowMs
+  const sinceMs = Math.min(unreadySinceMs, v.unreachableSinceMs.get(ordinal) ?? v.nowMs)
+  return v.nowMs - sinceMs >= POD_RESTART_DEADLINE_MS
+}
+
+/** Returns the change that leaves exactly these voters. At least one current voter must be missing. */
+function changeVotersDecision(v: PlannerView, voters: readonly RaftMemberWithHealth[]): PlannerDecision {
+  const demoted = votersOf(v).filter((m) => !voters.includes(m))
+  const promoted = voters.filter((m) => !m.isVoter)
+  if (tolerableVoterFailures(voters) < 0)
     return waitDecision(
       'QuorumAtRisk',
       `cannot demote ${joinNames(demoted)}: too few of the other voters are reachable`,
     )
+  const promotion = promoted.length === 0 ? '' : ` and promoting ${joinNames(promoted)}`
   return stepDecision(
-    { kind: 'demote', requestPodName: leader.podName, memberIDs: demoted.map((m) => m.id) },
+    {
+      kind: 'demote',
+      requestPodName: v.leader!.podName,
+      memberIDs: demoted.map((m) => m.id),
+      ...(promoted.length > 0 && { successorIDs: promoted.map((m) => m.id) }),
+    },
     'Demoting',
-    `demoting ${joinNames(demoted)} to learner: the cluster will have ${formatCount(limit, 'voter')}`,
+    `demoting ${joinNames(demoted)} to learner${promotion}: the cluster will have ${formatCount(voters.length, 'voter')}`,
   )
 }
 
 /**
- * Returns `fixed` and then the best `candidates`, `count` members in all. The best candidate is reachable, is
- * not being scaled away, shares its node with the fewest voters, and has the lowest ordinal, in that order.
+ * Returns `fixed` and then the best `candidates`, `count` members in all. The best candidate is reachable,
+ * belongs to a pod, shares its node with the fewest voters, and has the lowest ordinal, in that order.
  */
 function chooseSpreadVoters(
   v: PlannerView,
@@ -304,7 +356,6 @@ function chooseSpreadVoters(
   count: number,
 ): readonly RaftMemberWithHealth[] {
   if (fixed.length >= count) return fixed
-  const isLeaving = (m: RaftMemberWithHealth) => Number(ordinalSortKey(m) >= v.desiredScale.replicas)
   const neighbors = (m: RaftMemberWithHealth) =>
     fixed.filter((o) => nodeOf(v, o.podOrdinal) === nodeOf(v, m.podOrdinal)).length
   const [best] = candidates
@@ -312,7 +363,7 @@ function chooseSpreadVoters(
     .sort(
       (a, b) =>
         Number(b.isReachableFromLeader) - Number(a.isReachableFromLeader) ||
-        isLeaving(a) - isLeaving(b) ||
+        Number(a.podOrdinal === null) - Number(b.podOrdinal === null) ||
         neighbors(a) - neighbors(b) ||
         ordinalSortKey(a) - ordinalSortKey(b),
     )
@@ -403,112 +454,23 @@ function planOldClaimDeletion(v: PlannerView, ordinal: number): PlannerDecision 
 }
 
 /**
- * Drains a replica before its removal. Otherwise its clients would get no response until the load balancers
- * notice.
- */
-function planDrainBeforeRemoval(
-  v: PlannerView,
-  m: RaftMemberWithHealth,
-  ordinal: number,
-): PlannerDecision | null {
-  const [report, pod] = [v.reports.get(ordinal), v.pods.get(ordinal)]
-  if (m.isLeader || report === undefined || pod === undefined || pod.isTerminating || !pod.isReady)
-    return null
-  if (report.isDraining)
-    return waitDecision(
-      'ScalingDown',
-      `waiting for ${pod.name} to drain before removing it`,
-      REQUEUE_WHILE_DRAINING_MS,
-    )
-  return stepDecision(
-    { kind: 'drain', requestPodName: pod.name, cancelsDrain: false },
-    'ScalingDown',
-    `draining ${pod.name} before removing it: it leaves its Services but keeps serving`,
-    REQUEUE_WHILE_DRAINING_MS,
-  )
-}
-
-/** Undoes the drain of a replica whose scale-down was canceled. */
-export function planDrainCancellation(v: PlannerView): PlannerDecision | null {
-  for (const [ordinal, report] of v.reports) {
-    const pod = v.pods.get(ordinal)
-    if (!report.isDraining || ordinal >= desiredPodCount(v) || pod === undefined || pod.isTerminating)
-      continue
-    return stepDecision(
-      { kind: 'drain', requestPodName: pod.name, cancelsDrain: true },
-      'Serving',
-      `canceling the drain of ${pod.name}, which is no longer being removed`,
-    )
-  }
-  return null
-}
-
-/**
- * Returns the leader if its pod will be removed and leadership must be transferred first, or null otherwise.
- */
-function leaderRemovedByScaleDown(v: PlannerView): RaftLeader | null {
-  return v.leader !== null && v.leader.podOrdinal >= desiredPodCount(v) && votersOf(v).length > 1
-    ? v.leader
-    : null
-}
-
-/**
- * Scales down by one replica: the one with the highest ordinal. A learner's pod stops first and its member is
- * removed afterward, because only a terminating pod can serve while load balancers withdraw from its node. A
- * voter that could not be demoted is drained and removed before its pod stops.
+ * Scales down by one replica: the one with the highest ordinal, once it no longer votes. Its pod stops first
+ * and its member is removed afterward, because only a terminating member can serve while load balancers
+ * withdraw from its node.
  */
 export function planScaleDown(v: PlannerView): PlannerDecision | null {
   const { statefulSet } = v.observed
-  const targetSize = desiredPodCount(v)
-  if (statefulSet === null || statefulSet.replicas <= targetSize) return null
-  const leader = v.leader!
+  if (statefulSet === null || statefulSet.replicas <= desiredPodCount(v)) return null
   const top = statefulSet.replicas - 1
-  if (leaderRemovedByScaleDown(v) !== null) {
-    // The replicas that stay may all be learners. The tracker promotes a learner in place of each removed
-    // voter, so until then any voter below the highest ordinal may lead.
-    const hasReadyLearner = learnersReadyForPromotion(v).length > 0
-    const mustTransfer = !hasReadyLearner || leader.podOrdinal >= top
-    const to = chooseNextLeader(v, hasReadyLearner && mustTransfer ? top : targetSize)
-    if (to !== null)
-      return stepDecision(
-        { kind: 'transfer', requestPodName: leader.podName, newLeaderID: to.id, memberName: to.name },
-        'ScalingDown',
-        `transferring leadership from ${leader.podName} to ${to.name} before scaling down`,
-      )
-    if (mustTransfer)
-      return waitDecision(
-        'ScalingDown',
-        `cannot remove the leader ${leader.podName} yet: no other voter is ready to take over`,
-      )
-  }
-  const member = votersOf(v).find((m) => m.podOrdinal === top)
-  if (member === undefined)
-    return stepDecision(
-      resizeStep(v, top, 'shrink'),
-      'ScalingDown',
-      `${podNameOf(v, top)} does not vote: scaling down to ${formatCount(top, 'replica')}`,
-    )
-  if (
-    member.isLeader &&
-    !v.raftMembers.some((m) => !m.isLeader && m.isCaughtUp && (m.podOrdinal ?? top) < top)
-  )
+  const leavingVoters = votersOf(v).filter((m) => isScaledAway(v, m))
+  if (leavingVoters.some((m) => m.podOrdinal === top))
     return waitDecision(
       'ScalingDown',
-      `cannot remove ${leader.podName} yet: it is the only voter and no other replica has caught up`,
+      `cannot demote ${joinNames(leavingVoters)} yet: too few of the replicas that stay are ready to vote`,
     )
-  if (!member.isLeader && !removalKeepsQuorum(v, member))
-    return waitDecision(
-      'QuorumAtRisk',
-      `cannot remove ${member.name}: too few of the other voters are reachable`,
-    )
-  // The tracker could promote a leaving learner in place of this voter.
-  if (leavingMembersOf(v).length > 0) return waitForLeavingMembers(leavingMembersOf(v))
-  const drain = planDrainBeforeRemoval(v, member, top)
-  if (drain !== null) return drain
-  return removeMemberDecision(
-    leader,
-    member,
+  return stepDecision(
+    resizeStep(v, top, 'shrink'),
     'ScalingDown',
-    `scaling down to ${formatCount(targetSize, 'replica')}, and ${member.name} has the highest ordinal`,
+    `${podNameOf(v, top)} does not vote: scaling down to ${formatCount(top, 'replica')}`,
   )
 }

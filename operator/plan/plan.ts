@@ -88,7 +88,6 @@ const PLANNER_CHECKS_BY_PRIORITY: readonly PlannerCheck[] = [
   membership.planPromotionOrDemotion,
   dependent(membership.planScaleUp, ['Resuming']),
   dependent(membership.planScaleDown, ['Resuming']),
-  membership.planDrainCancellation,
   planNextKeyRotationStep,
   (v, blocked) => (mayRollOut(v, blocked) ? planRollout(v) : null),
   lifecycle.planUnusedClaimDeletion,

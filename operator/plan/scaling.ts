@@ -1,23 +1,51 @@
-// Computes the desired replica count, from the spec or by autoscaling with hysteresis. The load must stay
-// high or low for a configured time, and the count changes by one replica at a time.
+// Computes the desired replica count, from the spec or by autoscaling with hysteresis. The load (load.ts)
+// must stay high or low for a configured time, and the count then changes by at most two.
 
+import { backoffMs } from '@skep/wire/backoff.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
-import type { ReplicaStatusReport } from '../api/observed.ts'
+import type { ObservedPod, ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
-import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
+import { formatRfc3339, largestOddAtMost, parseTimestampMs } from '../api/units.ts'
+import {
+  type AutoscalingSpec,
+  findBottleneck,
+  hasMeasuredLoad,
+  relativeLoadOf,
+  saturatedReplicasOf,
+} from './load.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
 const SCALE_DOWN_LOAD_FRACTION = 0.7
+/** Voters come and go in pairs. A larger change would rest on a guess about the load. */
+const MAX_REPLICAS_PER_CHANGE = 2
+/** For this long after a change, the cluster grows again only when all replicas have measured their load. */
+const REPLICA_STARTUP_MS = 300_000
+/** A scale-up this soon after a scale-down reverses it. */
+const REVERSAL_WINDOW_MS = 3_600_000
+const MAX_SCALE_DOWN_DELAY_FACTOR = 16
+
+type AutoscalingState = NonNullable<TrackerClusterStatus['autoscaling']>
+
+/** What the autoscaler observes. */
+export type ScalingInputs = {
+  readonly status: TrackerClusterStatus
+  readonly reports: readonly ReplicaStatusReport[]
+  readonly pods: readonly ObservedPod[]
+  /**
+   * The StatefulSet's skep.dev/size annotation: the replica count when the cluster is not hibernated. Used if
+   * the status has no autoscaling state. Null if there is no StatefulSet.
+   */
+  readonly size: number | null
+  readonly nowMs: number
+}
 
 export type DesiredScale = {
   readonly replicas: number
   /** Autoscaling state for the status, or null if autoscaling is off. */
-  readonly autoscalingState: NonNullable<TrackerClusterStatus['autoscaling']> | null
+  readonly autoscalingState: AutoscalingState | null
   /** Why the autoscaler changed the replica count in this reconcile, or '' if it did not. */
   readonly autoscaleChangeReason: string
-  /** A warning that the swarm table is nearly full, which more replicas cannot fix. Empty otherwise. */
-  readonly tableFullWarning: string
   /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
   readonly msUntilNextScalingDecision: number
 }
@@ -34,68 +62,99 @@ export function withReadReplicas(spec: SpecWithDefaults, count: number): SpecWit
     : { ...spec, autoscaling: { ...a, min: Math.min(a.max, a.min + count) } }
 }
 
-export function computeDesiredScale(
-  spec: SpecWithDefaults,
-  status: TrackerClusterStatus,
-  reports: readonly ReplicaStatusReport[],
-  /**
-   * The StatefulSet's skep.dev/size annotation: the replica count when the cluster is not hibernated. Used if
-   * the status has no autoscaling state. Null if there is no StatefulSet.
-   */
-  size: number | null,
-  nowMs: number,
-): DesiredScale {
+export function computeDesiredScale(spec: SpecWithDefaults, inputs: ScalingInputs): DesiredScale {
   const a = spec.autoscaling
-  const fixed = {
-    autoscalingState: null,
-    autoscaleChangeReason: '',
-    tableFullWarning: '',
-    msUntilNextScalingDecision: Number.POSITIVE_INFINITY,
-  }
-  if (a === undefined) return { ...fixed, replicas: spec.replicas }
-  const clamp = (n: number): number => Math.min(a.max, Math.max(a.min, n))
+  const idle = { autoscaleChangeReason: '', msUntilNextScalingDecision: Number.POSITIVE_INFINITY }
+  if (a === undefined) return { ...idle, replicas: spec.replicas, autoscalingState: null }
+  const { status, size, nowMs } = inputs
   // Start from the current size if the status was lost or autoscaling was just enabled.
-  const before = clamp((status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas)
-  const share = Math.max(0, ...reports.map((r) => r.swarmTableUsedFraction))
-  const tableFullWarning =
-    share * 100 > a.memoryPercent
-      ? `the swarm table is ${Math.round(share * 20) * 5}% full: every replica holds the whole table, so raise spec.memory instead of adding replicas`
-      : ''
-  const load = reports.reduce((sum, r) => sum + r.announcesPerSecond, 0)
-  // The load of unreachable replicas is unknown, so scale down only if all replicas have reported.
-  const known = reports.length >= before
-  const high = reports.length > 0 && load > before * a.announcesPerSecondPerReplica
-  const low =
-    known && before > a.min && load < (before - 1) * a.announcesPerSecondPerReplica * SCALE_DOWN_LOAD_FRACTION
-  const { highSince, lowSince, lastChange } = status.autoscaling ?? {}
-  const since = (is: boolean, at: string | undefined): string | undefined =>
-    is ? (at ?? formatRfc3339(nowMs)) : undefined
-  const highFrom = since(high && before < a.max, highSince)
-  const lowFrom = since(low, lowSince)
-  const due = (from: string | undefined, seconds: number): number =>
-    from === undefined ? Number.POSITIVE_INFINITY : parseTimestampMs(from) + seconds * 1000 - nowMs
-  const [up, down] = [due(highFrom, a.upAfterSeconds), due(lowFrom, a.downAfterSeconds)]
-  const per = `${formatCount(a.announcesPerSecondPerReplica, 'announce')} per second per replica`
-  // A change restarts the timers for high and low load, so that its effect is observed before the next one.
-  const scaleTo = (replicas: number, autoscaleChangeReason: string): DesiredScale => ({
-    ...fixed,
-    replicas,
-    tableFullWarning,
-    autoscaleChangeReason,
-    autoscalingState: { lastChange: formatRfc3339(nowMs) },
-  })
-  if (up <= 0) return scaleTo(before + 1, `more than ${per} for ${formatCount(a.upAfterSeconds, 'second')}`)
-  if (down <= 0)
-    return scaleTo(before - 1, `the load of the last ${a.downAfterSeconds} seconds fits on one replica fewer`)
+  const recorded = (status.autoscaling === undefined ? size : status.desiredReplicas) ?? spec.replicas
+  const current = Math.min(a.max, Math.max(a.min, recorded))
+  const state = status.autoscaling ?? {}
+  const { highSince, lowSince, ...history } = state
+  const load = relativeLoadOf(inputs.reports, a)
+  // Saturated replicas may miss a status request, so silence does not end a period of high load.
+  if (load === null)
+    return {
+      ...idle,
+      replicas: current,
+      autoscalingState: spec.hibernated ? history : { ...history, highSince },
+    }
+
+  const replicas =
+    load.ratio > 1
+      ? largerSize(a, current, load.ratio, inputs)
+      : smallerSize(spec, current, load.ratio, inputs)
+  if (replicas === current) return { ...idle, replicas, autoscalingState: history }
+  const isUp = replicas > current
+  const since = (isUp ? highSince : lowSince) ?? formatRfc3339(nowMs)
+  const delayMs = isUp ? a.upAfterSeconds * 1000 : scaleDownDelayMs(a, state)
+  const remainingMs = parseTimestampMs(since) + delayMs - nowMs
+  if (remainingMs > 0)
+    return {
+      ...idle,
+      replicas: current,
+      msUntilNextScalingDecision: remainingMs,
+      autoscalingState: { ...history, [isUp ? 'highSince' : 'lowSince']: since },
+    }
   return {
-    replicas: before,
-    autoscaleChangeReason: '',
-    tableFullWarning,
-    msUntilNextScalingDecision: Math.min(up, down),
-    autoscalingState: {
-      highSince: highFrom,
-      lowSince: lowFrom,
-      lastChange,
-    },
+    ...idle,
+    replicas,
+    autoscaleChangeReason: `${isUp ? `${load.name} has been above` : 'the load has been well below'} its target for ${formatCount(delayMs / 1000, 'second')}`,
+    autoscalingState: stateAfterChange(state, isUp, nowMs),
   }
+}
+
+/** Returns the size to grow to if the load stays at `ratio` times its target. */
+function largerSize(a: AutoscalingSpec, current: number, ratio: number, inputs: ScalingInputs): number {
+  const isStarting =
+    inputs.reports.filter(hasMeasuredLoad).length < current &&
+    inputs.nowMs - parseTimestampMs(inputs.status.autoscaling?.lastChange) < REPLICA_STARTUP_MS
+  return isStarting ? current : Math.min(a.max, current + MAX_REPLICAS_PER_CHANGE, Math.ceil(current * ratio))
+}
+
+/** Returns the size to shrink to if the load stays at `ratio` times its target. */
+function smallerSize(
+  spec: SpecWithDefaults,
+  current: number,
+  ratio: number,
+  { reports, pods }: ScalingInputs,
+): number {
+  const isKnown = reports.filter(hasMeasuredLoad).length >= current
+  if (!isKnown || findBottleneck(reports) !== null || saturatedReplicasOf(reports).length > 0) return current
+  const needed = Math.ceil((current * ratio) / SCALE_DOWN_LOAD_FRACTION)
+  let size = Math.min(current, Math.max(spec.autoscaling!.min, current - MAX_REPLICAS_PER_CHANGE, needed))
+  // A StatefulSet loses its highest ordinals, which may be the only replicas on their nodes.
+  if (canSpreadVoters(spec, pods, current)) while (!canSpreadVoters(spec, pods, size)) size++
+  return size
+}
+
+/** True if the first `size` pods can have voters that survive the loss of any node, or need not. */
+function canSpreadVoters(spec: SpecWithDefaults, pods: readonly ObservedPod[], size: number): boolean {
+  const voters = largestOddAtMost(Math.min(size, spec.maxVoters))
+  if (voters === 1 || spec.topologySpread.nodes === 'Off') return true
+  const podsByNode = Map.groupBy(
+    pods.filter((pod) => pod.ordinal < size),
+    (pod) => pod.nodeName,
+  )
+  const maxPerNode = (voters - 1) / 2
+  return podsByNode.values().reduce((sum, { length }) => sum + Math.min(length, maxPerNode), 0) >= voters
+}
+
+/** The delay grows until it outlasts the pauses of a load that comes and goes. */
+function scaleDownDelayMs(
+  { downAfterSeconds }: AutoscalingSpec,
+  { reversals = 0 }: AutoscalingState,
+): number {
+  const initialMs = downAfterSeconds * 1000
+  return backoffMs({ initialMs, maxMs: initialMs * MAX_SCALE_DOWN_DELAY_FACTOR }, reversals)
+}
+
+/** Restarts the timers for high and low load, so that the change's effect is observed before the next one. */
+function stateAfterChange(before: AutoscalingState, isUp: boolean, nowMs: number): AutoscalingState {
+  let { reversals } = before
+  if (isUp && before.lastDirection === 'Down')
+    reversals =
+      nowMs - parseTimestampMs(before.lastChange) < REVERSAL_WINDOW_MS ? (reversals ?? 0) + 1 : undefined
+  return { lastChange: formatRfc3339(nowMs), lastDirection: isUp ? 'Up' : 'Down', reversals }
 }

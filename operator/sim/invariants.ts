@@ -175,6 +175,13 @@ export class InvariantChecker {
       this.reportViolation(`the StatefulSet shrinks to ${after} while ${gone.name} (${gone.id}) is a voter`)
   }
 
+  /** Checks that no running voter is removed. Load balancers would go on sending it clients. */
+  checkBeforeMemberRemoval(id: string): void {
+    const voter = this.raftGroup.aliveVoters(this.nowMs()).find((m) => m.id === id)
+    if (voter !== undefined && this.nowMs() - this.lastFaultAtMs > OPERATOR_FAULT_DETECTION_MS)
+      this.reportViolation(`the voter ${voter.name} is removed while it serves clients`)
+  }
+
   checkBeforeDelete(kind: string, name: string, options: DeleteOptions): void {
     this.countOperatorAction(`delete ${kind}`)
     if (kind === 'StatefulSet' && options.orphan !== true)

@@ -202,8 +202,12 @@ function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
     return p
   }
   const change =
-    (kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain') =>
-    async (at: ControlApiAddress, who: string | readonly string[]): Promise<MembershipRequestOutcome> => {
+    (kind: 'promote' | 'demote' | 'remove' | 'transfer') =>
+    async (
+      at: ControlApiAddress,
+      who: string | readonly string[],
+      successorIds: readonly string[] = [],
+    ): Promise<MembershipRequestOutcome> => {
       if (--faultInjection.crashPointsUntilCrash === 0) throw new SimulatedOperatorCrash(`before ${kind}`)
       if (kind === faultInjection.refusedWrite) return { kind: 'rejected', message: REFUSAL_REASON }
       let p: ReplicaProcess
@@ -215,6 +219,7 @@ function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
       const response = raftGroup.handleControlRequest(p, s.nowMs(), {
         kind,
         ids: typeof who === 'string' ? [who] : who,
+        successorIds,
       })
       s.invariants.countMembershipRequest(kind, response)
       s.writeTraceLine(`  ${kind} ${String(who)}: ${response.kind} (${response.message})`)
@@ -231,14 +236,14 @@ function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
     async request(at, step) {
       switch (step.kind) {
         case 'promote':
+          return change('promote')(at, step.memberIDs)
         case 'demote':
-          return change(step.kind)(at, step.memberIDs)
+          return change('demote')(at, step.memberIDs, step.successorIDs)
         case 'remove-member':
+          s.invariants.checkBeforeMemberRemoval(step.memberID)
           return change('remove')(at, step.memberID)
         case 'transfer':
           return change('transfer')(at, step.newLeaderID)
-        case 'drain':
-          return change(step.cancelsDrain ? 'undrain' : 'drain')(at, [])
         case 'change-shards':
           return { kind: 'rejected', message: 'the simulator has one shard' }
       }

@@ -303,7 +303,7 @@ export class RaftGroup {
         const voters = this.voters().length
         if (voters % 2 === 0)
           this.invariantViolation = `a membership change left an even number of voters (${voters})`
-        if (this.leaderId !== null && gone.some((m) => m.id === this.leaderId)) this.leaderId = null
+        if (!this.voters().some((m) => m.id === this.leaderId)) this.leaderId = null
       },
     }
   }
@@ -320,17 +320,14 @@ export class RaftGroup {
     p: ReplicaProcess,
     nowMs: number,
     request: {
-      kind: 'promote' | 'demote' | 'remove' | 'transfer' | 'drain' | 'undrain'
+      kind: 'promote' | 'demote' | 'remove' | 'transfer'
       ids: readonly string[]
+      successorIds?: readonly string[]
     },
   ): MembershipRequestOutcome {
     const retry = (message: string): MembershipRequestOutcome => ({ kind: 'retry', message })
     const rejected = (message: string): MembershipRequestOutcome => ({ kind: 'rejected', message })
     const done = (message: string): MembershipRequestOutcome => ({ kind: 'done', message })
-    if (request.kind === 'drain' || request.kind === 'undrain') {
-      p.isDraining = request.kind === 'drain'
-      return done(p.isDraining ? 'draining' : 'drain canceled')
-    }
     const self = this.diskOf(p)?.memberID
     if (self === undefined || self !== this.leaderId) return retry('this replica is not the leader')
     if (this.pendingMembershipChange !== null) return retry('a membership change is in progress')
@@ -349,8 +346,14 @@ export class RaftGroup {
       }
       case 'demote': {
         if (who.every((m) => !m.isVoter)) return done('already a learner')
-        if (who.some((m) => m.id === self)) return retry('transferring leadership first')
-        return this.tryMembershipChange(voting(request.ids, false), nowMs)
+        const successors = this.members.filter((m) => request.successorIds?.includes(m.id))
+        if (successors.some((m) => !this.isCaughtUp(m, nowMs)))
+          return rejected('a successor has not caught up')
+        if (successors.length === 0 && who.some((m) => m.id === self))
+          return retry('transferring leadership first')
+        const next = voting(request.ids, false)
+        for (const m of next) m.isVoter ||= successors.some(({ id }) => id === m.id)
+        return this.tryMembershipChange(next, nowMs)
       }
       case 'transfer': {
         const to = who[0]!

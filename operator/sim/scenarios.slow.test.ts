@@ -1,4 +1,4 @@
-// Scripted simulations of lasting faults: optional replicas that have failed, and a mistyped StorageClass.
+// Scripted simulations: optional replicas that have failed, a mistyped StorageClass, and scale-downs.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -10,7 +10,7 @@ const SPEC = { image: { tag: '1.2.0' }, maxVoters: 3, replaceAfterSeconds: 3600 
 const MISTYPED = { ...SPEC, storage: { className: MISSING_STORAGE_CLASS } }
 const CORRECTED = { ...SPEC, storage: { className: 'fast' } }
 
-async function simulate(options: Omit<SimOptions, 'seed'>): Promise<Simulation> {
+async function simulate(options: Partial<SimOptions>): Promise<Simulation> {
   const sim = new Simulation({ seed: 1, disableRandomFaults: true, ...options })
   assert.equal((await sim.run()).invariantViolation, null)
   return sim
@@ -115,3 +115,42 @@ test('a scale-up gets a corrected StorageClass, and the running pods and their v
   assert.deepEqual(claimClassesOf(sim), ['slow', 'slow', 'slow', 'fast'])
   assert.equal(sim.invariants.operatorActionCountsByKind.get('delete Pod'), 1)
 })
+
+/** Pairs of seconds and replicas. A cluster begins with the first size. */
+const SCALE_DOWNS: Record<string, readonly (readonly [number, number])[]> = {
+  'from 5 to 3, by way of 4': [
+    [0, 5],
+    [60, 4],
+    [80, 3],
+  ],
+  'from 7 to 3': [
+    [0, 7],
+    [60, 3],
+  ],
+  'from 5 to 1': [
+    [0, 5],
+    [60, 1],
+  ],
+  'that is reversed midway': [
+    [0, 7],
+    [60, 3],
+    [62, 6],
+    [64, 2],
+  ],
+}
+
+for (const [what, sizes] of Object.entries(SCALE_DOWNS))
+  test(`a scale-down ${what} removes no replica that serves, wherever the pods and the leader are`, async () => {
+    for (let seed = 1; seed <= 6; seed++)
+      await simulate({
+        seed,
+        faultPhaseSeconds: 90,
+        scriptedSpecChanges: sizes.map(([atSeconds, replicas]) => ({
+          atSeconds,
+          spec: { ...SPEC, replicas },
+        })),
+        onFaultPhaseTick({ raftGroup }, seconds) {
+          if (seconds === 55 && seed % 2 === 0) raftGroup.leaderId = raftGroup.voters().at(-1)!.id
+        },
+      })
+  })

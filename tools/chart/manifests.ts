@@ -94,7 +94,7 @@ const SAMPLE_RESOURCES: Readonly<Record<string, object>> = {
     tolerateFailures: 2,
     memory: '2Gi',
     storage: { size: '10Gi' },
-    autoscaling: { min: 5, max: 12, announcesPerSecondPerReplica: 20_000 },
+    autoscaling: { min: 5, max: 12 },
     resources: { requests: { cpu: '1' } },
   },
 }

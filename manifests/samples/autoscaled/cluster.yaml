@@ -13,7 +13,6 @@ spec:
   autoscaling:
     min: 5
     max: 12
-    announcesPerSecondPerReplica: 20000
   resources:
     requests:
       cpu: "1"
