@@ -131,6 +131,8 @@ async function runScenario(k6: string, scenario: string, options: Options): Prom
       SECONDS: String(options.duration),
       RATE: options.rate?.toString(),
       P99: options.p99?.toString(),
+      // BitTorrent clients announce over HTTP/1.1, which costs a tracker less than HTTP/2.
+      GODEBUG: 'http2client=0',
       K6_SUMMARY_EXPORT: `${file}.json`,
       K6_SUMMARY_TREND_STATS: 'avg,min,med,max,p(90),p(99)',
       K6_WEB_DASHBOARD: 'true',

@@ -23,6 +23,7 @@ import { openTarget } from './cluster/target.ts'
 import { writeDiagnostics } from './diagnostics.ts'
 import { addressesScenario } from './scenarios/addresses.ts'
 import { agentsScenario, pairingScenario } from './scenarios/agents.ts'
+import { autoscaleScenario } from './scenarios/autoscaling.ts'
 import { certificatesScenario, deniedScenario } from './scenarios/certificates.ts'
 import {
   helmTestScenario,
@@ -60,7 +61,7 @@ import {
 } from './scenarios/faults.ts'
 import { guidesScenario, readReplicasScenario, restoreScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
-import { autoscaleScenario, createScenario, growthScenario, scaleScenario } from './scenarios/lifecycle.ts'
+import { createScenario, growthScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { MANAGED_SCENARIOS } from './scenarios/managed.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
 import { optionalReplicasScenario, outagesScenario, storageScenario } from './scenarios/placement.ts'
@@ -89,6 +90,7 @@ const SCENARIOS: readonly Scenario[] = [
   restoreScenario,
   s3Scenario,
   readReplicasScenario,
+  autoscaleScenario,
   datasetScenario,
   datasetFaultsScenario,
   datasetFleetScenario,
@@ -111,7 +113,6 @@ const SCENARIOS: readonly Scenario[] = [
   volumeLossScenario,
   twoCrashesScenario,
   operatorFailureScenario,
-  autoscaleScenario,
   powerLossScenario,
   addressesScenario,
   partitionScenario,

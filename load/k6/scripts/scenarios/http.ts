@@ -1,5 +1,5 @@
-// HTTP announces (BEP 3) with compact responses (BEP 23), one per iteration. It uses k6's own HTTP client and
-// needs no bridge.
+// HTTP announces (BEP 3) with compact responses (BEP 23), one per iteration. Like a real client's, each has
+// its own connection. It uses k6's own HTTP client and needs no bridge.
 //
 // RATE: announces per second.
 
@@ -41,7 +41,11 @@ function announceUrl(peer: number, event: string | null): string {
 export function run(): void {
   const iteration = execution.scenario.iterationInTest
   const url = announceUrl(iteration % PEERS, iteration < PEERS ? 'started' : null)
-  const response = http.get(url, { tags: { name: 'announce' }, timeout: '10s' })
+  const response = http.get(url, {
+    headers: { connection: 'close' },
+    tags: { name: 'announce' },
+    timeout: '10s',
+  })
   check(response, {
     'the response is bencoded and has an interval': ({ body }) =>
       /^d.*8:intervali\d+e.*e$/s.test(String(body)),

@@ -36,7 +36,7 @@ function readText(path: string): string {
 }
 
 /** Returns the command in a file that begins with `start`, with its continuation lines. */
-function documentedCommand(path: string, start: string): string {
+export function documentedCommand(path: string, start: string): string {
   const text = readText(path).replaceAll('\\\n', '')
   assert.ok(text.includes(start), `${path} has the command ${start}`)
   return /^[^\n`]*/
@@ -46,13 +46,13 @@ function documentedCommand(path: string, start: string): string {
     .replace('YOUR-REGISTRY', 'localhost')
 }
 
-function runShell({ target }: ScenarioContext, command: string): Promise<string> {
+export function runShell({ target }: ScenarioContext, command: string, seconds = 300): Promise<string> {
   const { inside } = target.lab!
-  const options = { env: target.env, cwd: ROOT, timeoutMs: scaledTimeout(300_000) }
+  const options = { env: target.env, cwd: ROOT, timeoutMs: scaledTimeout(seconds * 1000) }
   return runOrThrow(command, runProgram([...inside, 'sh', '-c', command], options))
 }
 
-function scenarioAfterInstall(
+export function scenarioAfterInstall(
   name: string,
   what: string,
   values: string,

@@ -1,5 +1,4 @@
-// Lifecycle scenarios: install, manual scaling, autoscaling and growth. Durations are reported but not
-// asserted.
+// Lifecycle scenarios: install, manual scaling and growth. Durations are reported but not asserted.
 
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -148,36 +147,6 @@ export const scaleScenario: Scenario = {
     if (left.length > 0)
       throw new Error(`the volumes of removed replicas were not deleted: ${left.map((c) => c.metadata.name)}`)
     await scaleTo(context, 1, 3)
-  },
-}
-
-export const autoscaleScenario: Scenario = {
-  name: 'autoscale',
-  what: 'autoscaling adds replicas under load and removes them afterwards',
-  inDefaultTier: false,
-  minutes: 6,
-  async run(context) {
-    const autoscaling = {
-      min: 3,
-      max: 4,
-      announcesPerSecondPerReplica: 40,
-      upAfterSeconds: 5,
-      downAfterSeconds: 10,
-    }
-    await measureEvent(
-      context,
-      'load is high: 3 -> 4',
-      () => setSpec(context, { autoscaling }),
-      () => waitUntilHealthy(context, 4, 150),
-    )
-    await measureEvent(
-      context,
-      'load is low: 4 -> 3',
-      () => setSpec(context, { autoscaling: { ...autoscaling, announcesPerSecondPerReplica: 100_000 } }),
-      () => waitUntilHealthy(context, 3, 150),
-    )
-    await setSpec(context, { autoscaling: null })
-    await waitUntilHealthy(context, 3, 60)
   },
 }
 

@@ -75,6 +75,23 @@ async function upgradeAndScale(release: Release): Promise<void> {
   context.print('  helm rollback keeps the number from kubectl scale, and Helm can set it again')
 }
 
+/** Puts the first three replicas on two nodes, so that the fourth still votes when it has to go. */
+async function removeVoters(release: Release): Promise<void> {
+  const { context } = release
+  await release.upgrade('cluster.replicas=external,cluster.storage.retention=Delete')
+  await scaleTo(context, 3, 2)
+  const used = (await getClusterStatus(context)).members!.map(({ node }) => node)
+  const free = context.target.lab!.nodes.filter((node) => !used.includes(node))
+  await release.kubectl(['cordon', ...free])
+  await scaleTo(context, 2, 3).finally(() => release.kubectl(['uncordon', ...free]))
+  await scaleTo(context, 3, 5)
+  await scaleTo(context, 5, 4)
+  await assertNoDatagramLost(context)
+  assert.notEqual((await getClusterStatus(context)).members![3]!.role, 'Learner')
+  await scaleTo(context, 4, 3)
+  await assertNoDatagramLost(context)
+}
+
 async function drainNodeOfLeader(release: Release): Promise<void> {
   const { context } = release
   const node = await getPodNode(context, await getLeaderPod(context))
@@ -184,6 +201,7 @@ export const MANAGED_SCENARIOS: readonly Scenario[] = [
     upgradeAndScale,
     drainNodeOfLeader,
   ),
+  managedScenario('managed-voters', 'a scale-down that removes a voter loses nothing', removeVoters),
   managedScenario(
     'managed-refusals',
     'refused writes end helm --wait, and block neither a repair nor a rollback',
