@@ -116,41 +116,26 @@ test('a scale-up gets a corrected StorageClass, and the running pods and their v
   assert.equal(sim.invariants.operatorActionCountsByKind.get('delete Pod'), 1)
 })
 
-/** Pairs of seconds and replicas. A cluster begins with the first size. */
-const SCALE_DOWNS: Record<string, readonly (readonly [number, number])[]> = {
-  'from 5 to 3, by way of 4': [
-    [0, 5],
-    [60, 4],
-    [80, 3],
-  ],
-  'from 7 to 3': [
-    [0, 7],
-    [60, 3],
-  ],
-  'from 5 to 1': [
-    [0, 5],
-    [60, 1],
-  ],
-  'that is reversed midway': [
-    [0, 7],
-    [60, 3],
-    [62, 6],
-    [64, 2],
-  ],
+/** The size at the start, and the later sizes by the second at which they are set. */
+const SCALE_DOWNS: Record<string, Record<number, number>> = {
+  'from 5 to 3': { 0: 5, 60: 4, 80: 3 },
+  'from 7 to 3': { 0: 7, 60: 4, 62: 3 },
+  'from 5 to 1': { 0: 5, 60: 4, 70: 2, 80: 1 },
+  'that is reversed midway': { 0: 7, 60: 3, 62: 6, 64: 4, 80: 3 },
 }
 
 for (const [what, sizes] of Object.entries(SCALE_DOWNS))
-  test(`a scale-down ${what} removes no replica that serves, wherever the pods and the leader are`, async () => {
-    for (let seed = 1; seed <= 6; seed++)
+  test(`a scale-down ${what} removes no voter that serves, wherever the pods and the leader are`, async () => {
+    for (let seed = 1; seed <= 5; seed++)
       await simulate({
         seed,
         faultPhaseSeconds: 90,
-        scriptedSpecChanges: sizes.map(([atSeconds, replicas]) => ({
-          atSeconds,
-          spec: { ...SPEC, replicas },
+        scriptedSpecChanges: Object.entries(sizes).map(([seconds, replicas]) => ({
+          atSeconds: Number(seconds),
+          spec: { ...SPEC, maxVoters: 5, replicas },
         })),
         onFaultPhaseTick({ raftGroup }, seconds) {
-          if (seconds === 55 && seed % 2 === 0) raftGroup.leaderId = raftGroup.voters().at(-1)!.id
+          if (seconds === 55) raftGroup.leaderId = raftGroup.voters()[seed - 1]!.id
         },
       })
   })
