@@ -224,6 +224,24 @@ test('read replicas join as learners, and are kept while there is no leader', ()
   assert.equal(planReconcile({ ...grown, members: hot }, CASE_START_EPOCH_MS).reason, 'Reconciled')
 })
 
+test('every shard scales by its own load, above its read replicas and up to the same maximum', () => {
+  const sizeWith = (load: string, readReplicas: number) => {
+    const observed = observe(`spec autoscaling.max=6 autoscaling.upAfterSeconds=0\nload ${load}`)
+    const spec = shardSpecOf(observed.trackerCluster)
+    const trackerCluster = buildShardCluster(observed.trackerCluster, 1, spec) as unknown as TrackerCluster
+    const members = observed.members.map((m) => ({
+      ...m,
+      report: { ...m.report!, shard: { shardCount: 2, readReplicas } },
+    }))
+    return planReconcile({ ...observed, trackerCluster, members }, CASE_START_EPOCH_MS).status.desiredReplicas
+  }
+  const saturated = '0:serving=1 1:serving=1 2:serving=1'
+  assert.deepEqual(
+    [sizeWith('', 0), sizeWith(saturated, 0), sizeWith('', 2), sizeWith(saturated, 2)],
+    [3, 5, 5, 6],
+  )
+})
+
 test("another shard has a valid spec with shard 0's Secrets", () => {
   const { trackerCluster } = observe()
   const own = {
