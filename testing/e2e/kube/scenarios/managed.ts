@@ -78,13 +78,15 @@ async function upgradeAndScale(release: Release): Promise<void> {
 /** Puts the first three replicas on two nodes, so that the fourth still votes when it has to go. */
 async function removeVoters(release: Release): Promise<void> {
   const { context } = release
-  await release.upgrade('cluster.replicas=external,cluster.storage.retention=Delete')
+  await release.upgrade('cluster.replicas=external')
   await scaleTo(context, 3, 2)
   const used = (await getClusterStatus(context)).members!.map(({ node }) => node)
   const free = context.target.lab!.nodes.filter((node) => !used.includes(node))
   await release.kubectl(['cordon', ...free])
   await scaleTo(context, 2, 3).finally(() => release.kubectl(['uncordon', ...free]))
-  await scaleTo(context, 3, 5)
+  // One at a time, so that the fourth replica gets the free node, and all of that node's UDP flows.
+  await scaleTo(context, 3, 4)
+  await scaleTo(context, 4, 5)
   await scaleTo(context, 5, 4)
   await assertNoDatagramLost(context)
   assert.notEqual((await getClusterStatus(context)).members![3]!.role, 'Learner')
