@@ -5,7 +5,7 @@ import { mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { ApiError } from '../api/clients.ts'
+import { ApiError, type WatchedKind } from '../api/clients.ts'
 import type { TrackerBackup } from '../api/types.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
 import { reconcileBackup, syncClusterBackup } from './backup.ts'
@@ -18,6 +18,12 @@ function createTrackerBackup({ apiServer }: TestContext, spec: Partial<TrackerBa
     metadata: { name: 'b', namespace: 'ns' },
     spec: { clusterName: 'demo', storage: {}, ...spec },
   })
+}
+
+function withoutCacheOf(missingKind: WatchedKind, w: TestContext): TestContext {
+  const getCached: typeof w.api.getCached = (kind, namespace, name) =>
+    kind === missingKind ? null : w.api.getCached(kind, namespace, name)
+  return { ...w, api: { ...w.api, getCached } }
 }
 
 function backupStatus({ apiServer }: TestContext): NonNullable<TrackerBackup['status']> {
@@ -187,6 +193,16 @@ test('spec.backup creates, updates and deletes a TrackerBackup, but never one th
   await assert.rejects(syncWith({ schedule: '0 3 * * *' }), /already exists/)
   await syncWith()
   assert.partialDeepStrictEqual(stored(), spec)
+})
+
+test('a TrackerBackup in the way of spec.backup is reported, and kept even if the cache lacks it', async () => {
+  const w = createTestContext()
+  createDemoCluster(w, { backup: { schedule: '0 3 * * *' } })
+  const metadata = { name: 'demo', namespace: 'ns' }
+  const spec = { clusterName: 'other' }
+  w.apiServer.create({ apiVersion: 'skep.dev/v1alpha1', kind: 'TrackerBackup', metadata, spec })
+  await assert.rejects(syncClusterBackup(withoutCacheOf('TrackerBackup', w), 'ns', 'demo'), /already exists/)
+  assert.match(w.writeAndEventLog.join('\n'), /^BackupNotScheduled: .* already exists.*$/)
 })
 
 test('the purge Job deletes everything on a volume except lost+found', async () => {

@@ -17,6 +17,7 @@ import { withHashAnnotation } from '../resources/objects.ts'
 import { backupRunsOf, backupStatusOf } from './backup-status.ts'
 import { clusterState, type ReconcileContext } from './context.ts'
 import { isJobWithoutPod, neverBoundStateOf, toObservedStatefulSet } from './observe-objects.ts'
+import { recordFailure } from './reconcile.ts'
 import { recordChangeOfReason, writeStatusIfChanged } from './status.ts'
 
 const REQUEUE_WHILE_JOB_RUNS_MS = 10_000
@@ -48,23 +49,34 @@ export async function reconcileBackup(
 }
 
 /**
- * Creates, updates or deletes the TrackerBackup for a cluster's `spec.backup`. Throws if the user has created
- * one with that name.
+ * Creates, updates or deletes the TrackerBackup for a cluster's `spec.backup`. A failure, such as a user's
+ * TrackerBackup with that name, is thrown and also recorded as an event of the cluster.
  */
 export async function syncClusterBackup(
   context: ReconcileContext,
   namespace: string,
   name: string,
 ): Promise<void> {
-  const { api } = context
-  const cluster = api.getCached('TrackerCluster', namespace, name)
+  const cluster = context.api.getCached('TrackerCluster', namespace, name)
   if (cluster === null || cluster.spec.paused || cluster.metadata.deletionTimestamp !== undefined) return
-  const existing = api.getCached('TrackerBackup', namespace, name)
+  await applyClusterBackup(context, cluster).catch(async (error: unknown) => {
+    await recordFailure(context, cluster, 'BackupNotScheduled', error)
+    throw error
+  })
+}
+
+async function applyClusterBackup(context: ReconcileContext, cluster: TrackerCluster): Promise<void> {
+  const { api } = context
+  const { namespace, name } = cluster.metadata
+  const backup = buildClusterBackup(cluster)
+  // The cache may lack a TrackerBackup that the user has just created.
+  const existing =
+    api.getCached('TrackerBackup', namespace, name) ??
+    (backup && (await api.getFromServer('TrackerBackup', namespace, name)))
   // Labels identify it, because it has no owner reference after the cluster was replaced or restored.
   const isOwn = Object.entries(standardLabels(name, 'backup')).every(
     ([key, value]) => existing?.metadata.labels?.[key] === value,
   )
-  const backup = buildClusterBackup(cluster)
   if (backup === null) {
     if (isOwn) await api.delete('TrackerBackup', namespace, name, { uid: existing!.metadata.uid })
     return

@@ -73,7 +73,7 @@ async function executePlan(context: ReconcileContext, seen: ObservedCluster, pla
 }
 
 /** Records a Warning event, except for a write conflict, which is routine. */
-async function recordFailure(
+export async function recordFailure(
   { api }: ReconcileContext,
   regarding: TrackerCluster,
   reason: string,
