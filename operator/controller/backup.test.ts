@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { ApiError, type WatchedKind } from '../api/clients.ts'
+import { standardLabels } from '../api/labels.ts'
 import type { TrackerBackup } from '../api/types.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
 import { reconcileBackup, syncClusterBackup } from './backup.ts'
@@ -203,6 +204,16 @@ test('a TrackerBackup in the way of spec.backup is reported, and kept even if th
   w.apiServer.create({ apiVersion: 'skep.dev/v1alpha1', kind: 'TrackerBackup', metadata, spec })
   await assert.rejects(syncClusterBackup(withoutCacheOf('TrackerBackup', w), 'ns', 'demo'), /already exists/)
   assert.match(w.writeAndEventLog.join('\n'), /^BackupNotScheduled: .* already exists.*$/)
+})
+
+test("a restored cluster without spec.backup keeps its predecessor's TrackerBackup", async () => {
+  const w = createTestContext()
+  createDemoCluster(w, { restoreFrom: { backup: 'demo' } })
+  const metadata = { name: 'demo', namespace: 'ns', labels: standardLabels('demo', 'backup') }
+  const spec = { clusterName: 'demo', schedule: '0 3 * * *' }
+  w.apiServer.create({ apiVersion: 'skep.dev/v1alpha1', kind: 'TrackerBackup', metadata, spec })
+  await syncClusterBackup(w, 'ns', 'demo')
+  assert.deepEqual(w.writeAndEventLog, [])
 })
 
 test('the purge Job deletes everything on a volume except lost+found', async () => {

@@ -78,7 +78,9 @@ async function applyClusterBackup(context: ReconcileContext, cluster: TrackerClu
     ([key, value]) => existing?.metadata.labels?.[key] === value,
   )
   if (backup === null) {
-    if (isOwn) await api.delete('TrackerBackup', namespace, name, { uid: existing!.metadata.uid })
+    // That of an earlier cluster stays, because `spec.restoreFrom` may name it.
+    if (isOwn && existing?.metadata.ownerReferences?.some(({ uid }) => uid === cluster.metadata.uid))
+      await api.delete('TrackerBackup', namespace, name, { uid: existing.metadata.uid })
     return
   }
   if (existing !== null && !isOwn)
