@@ -216,6 +216,15 @@ test("a restored cluster without spec.backup keeps its predecessor's TrackerBack
   assert.deepEqual(w.writeAndEventLog, [])
 })
 
+test("a user's claim with the default name is used as it is", async () => {
+  const w = contextWithBackup({})
+  const metadata = { name: 'b-backup', namespace: 'ns' }
+  w.apiServer.create({ apiVersion: 'v1', kind: 'PersistentVolumeClaim', metadata, spec: {} })
+  // The operator caches only the claims that have its labels.
+  await reconcileBackup(withoutCacheOf('PersistentVolumeClaim', w), 'ns', 'b')
+  assert.doesNotMatch(w.writeAndEventLog.join(), /PersistentVolumeClaim/)
+})
+
 test('the purge Job deletes everything on a volume except lost+found', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-purge-'))
   for (const name of ['network.key', 'lost+found']) writeFileSync(join(folder, name), '')

@@ -157,7 +157,10 @@ async function applyBackupClaimAndJob(
 /** Creates the claim. One that requests other storage and was never bound is deleted first. */
 async function applyBackupClaim(api: KubernetesApi, desired: KubeObject): Promise<void> {
   const { name, namespace } = desired.metadata
-  const existing = api.getCached('PersistentVolumeClaim', namespace!, name)
+  // The cache lacks a claim that the user created.
+  const existing =
+    api.getCached('PersistentVolumeClaim', namespace!, name) ??
+    (await api.getFromServer('PersistentVolumeClaim', namespace!, name))
   if (existing === null) return void (await api.serverSideApply(desired))
   const unbound = neverBoundStateOf(existing)
   // The deletion fails if the claim was bound after it was observed.
