@@ -1,13 +1,14 @@
-// Tests what happens to a backup when its replica loses the lease or restarts.
+// Tests what happens to a backup when its replica loses the lease, restarts or is a learner.
 
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { startCluster } from './fixtures/cluster.ts'
+import type { ClusterOptions } from './node.ts'
 import { runUntil } from './runner/run.ts'
 
 /** Starts three members. Returns the leader's node number, and that of a follower. */
-async function startServingCluster(t: TestContext) {
-  const cluster = await startCluster(3, 1)
+async function startServingCluster(t: TestContext, options: Partial<ClusterOptions> = {}) {
+  const cluster = await startCluster(3, 1, options)
   t.after(() => cluster.destroyRaftGroups())
   const runFor = (ms: number) => {
     const endMs = cluster.clock.now() + ms
@@ -56,4 +57,24 @@ test('a replica that has restarted takes no backup until it has caught up', asyn
   cluster.startNode(follower)
   await runUntil(cluster, () => Boolean(backupsOfFollower()?.startBackup({})))
   assert.ok(cluster.node(follower).member!.appliedLogIndex >= missedIndex)
+})
+
+test('a learner takes backups only after it has caught up, and while its leader has a majority', async (t) => {
+  // The log is compacted so often that the learner needs a snapshot.
+  const { cluster, runFor, leader } = await startServingCluster(t, { snapshotLogBytes: 1024 })
+  const missedIndex = cluster.node(leader).member!.appliedLogIndex
+  cluster.startJoiningReplica('learner')
+  const learner = cluster.node(4)
+  await runUntil(cluster, () => Boolean(learner.member?.backups?.startBackup({})))
+  assert.ok(learner.member!.appliedLogIndex >= missedIndex)
+  assert.ok(cluster.trace.eventCountsByKind.has('installed'))
+
+  for (const other of [1, 2, 3].filter((number) => number !== leader))
+    for (const cut of [leader, learner.nodeNumber]) {
+      cluster.cutLink(other, cut)
+      cluster.cutLink(cut, other)
+    }
+  await runUntil(cluster, () => cluster.nodes.some((n) => n.nodeNumber !== leader && n.member!.isLeader))
+  await runFor(1000)
+  assert.equal(learner.member!.backups!.startBackup({}), null)
 })
