@@ -112,7 +112,17 @@ async function* backupOfRunningCluster(context: CtlContext): AsyncGenerator<Uint
       : null
   const request = { includeCredentials: options.withCredentials, force: options.force }
   const sources = shards?.leaders ?? [{ client }]
-  yield* mergeBackups(await Promise.all(sources.map((source) => openBackup(downloadBackup(source, request)))))
+  const backups = await Promise.all(sources.map((source) => openBackup(downloadBackup(source, request))))
+  // A replica that was catching up may have reported an outdated list of shards.
+  if (
+    options.shardOnly !== true &&
+    mergeHeaders(backups.map(({ header }) => header)).missingShards.length > 0
+  )
+    throw new ConnectError(
+      'the shards changed meanwhile; no backup was saved, so try again',
+      Code.Unavailable,
+    )
+  yield* mergeBackups(backups)
   await shards?.assertNoSlotMoved('no backup was saved, so try again')
 }
 
