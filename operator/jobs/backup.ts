@@ -156,7 +156,7 @@ async function describeOlderBackup(store: BackupStore, file: string): Promise<st
   const series = backupsNewestFirst(names, seriesOf(file))
   const older = series[series.indexOf(file) + 1]
   return older === undefined
-    ? 'There is no older backup'
+    ? 'There is no older backup in the same series'
     : `To restore the next older backup, set spec.restoreFrom.file to ${older}`
 }
 
