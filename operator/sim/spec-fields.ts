@@ -107,6 +107,7 @@ export const VALUES_BY_SPEC_FIELD: Readonly<Record<string, FieldValues>> = {
   purgeOnDelete: temporary(true),
   'autoscaling.min': temporary(1, 5),
   'autoscaling.max': temporary(3, 5),
+  'autoscaling.targetUtilizationPercent': temporary(50),
   'autoscaling.announcesPerSecondPerReplica': temporary(100),
   'autoscaling.memoryPercent': temporary(50),
   'autoscaling.upAfterSeconds': temporary(0),
