@@ -11,18 +11,27 @@ import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
 import { recordedClusterId } from './decisions.ts'
 import { type Bottleneck, findBottleneck, relativeLoadOf, saturatedReplicasOf } from './load.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
-import { joinNames, type PlannerDecision, type PlannerView, waitDecision } from './view.ts'
+import {
+  joinNames,
+  largestGroupOnOneNode,
+  nodeOf,
+  type PlannerDecision,
+  type PlannerView,
+  waitDecision,
+} from './view.ts'
 
-const TABLE_REMEDY = 'every replica holds the whole table, so raise spec.memory instead of adding replicas'
+export const SHARED_NODE_REMEDY =
+  'move one of them to another node; see docs/kubernetes/runbooks.md#skepquorumatrisk'
+const TABLE_REMEDY = 'every replica holds the whole table, so raise spec.memory'
 const BOTTLENECK_REMEDIES: Record<Bottleneck, (names: string) => string> = {
-  disk: (names) => `more replicas would not help, so give ${names} a faster volume`,
+  disk: (names) => `give ${names} a faster volume`,
   table: () => TABLE_REMEDY,
   commits: (names) =>
-    `commits take most of the CPU time of ${names}: every replica applies every change, so raise spec.shards or the CPU limit instead of adding replicas`,
+    `commits are the bottleneck on ${names}: every replica stores every change, so use faster volumes, or raise spec.shards or the CPU limit`,
 }
 
 /**
- * Returns the Degraded condition for a lack of capacity, or null if there is none. A `fault` of the health
+ * Returns the Degraded condition for a lack of capacity, or null if there is none. Another `fault`
  * keeps its reason, and gets the remedy.
  */
 export function overloadCondition(v: PlannerView, fault: ConditionState | null): ConditionState | null {
@@ -31,34 +40,40 @@ export function overloadCondition(v: PlannerView, fault: ConditionState | null):
   return overload === null ? fault : { ...fault, message: `${fault.message}; ${overload.message}` }
 }
 
+/** A bottleneck and saturated serving threads are independent, so each gets its own remedy. */
 function findOverload(v: PlannerView): ConditionState | null {
   const reports = [...v.reports.values()]
   const bottleneck = findBottleneck(reports)
-  if (bottleneck !== null)
-    return conditionState(
-      'True',
-      'Overloaded',
-      BOTTLENECK_REMEDIES[bottleneck.kind](joinNames(bottleneck.replicas)),
-    )
   const saturated = saturatedReplicasOf(reports)
-  if (saturated.length === 0) return null
-  return conditionState(
-    'True',
-    'Overloaded',
-    `${joinNames(saturated)} cannot keep up with the requests: ${saturationRemedyOf(v)}`,
-  )
+  const messages =
+    bottleneck === null ? [] : [BOTTLENECK_REMEDIES[bottleneck.kind](joinNames(bottleneck.replicas))]
+  if (saturated.length > 0)
+    messages.push(`${joinNames(saturated)} cannot keep up with the requests: ${saturationRemedyOf(v)}`)
+  return messages.length === 0 ? null : conditionState('True', 'Overloaded', messages.join('; '))
 }
 
 function saturationRemedyOf({ spec, observed, reports, desiredScale }: PlannerView): string {
   const { autoscaling } = spec
   const orMoreCpu = 'or give the replicas more CPU'
-  if (desiredScale.replicas >= maxSchedulableReplicas(observed, spec)) return `add nodes, ${orMoreCpu}`
+  const isPending = observed.pods.some((pod) => pod.waitingReason === 'Unschedulable')
+  if (isPending || desiredScale.replicas >= maxSchedulableReplicas(observed, spec))
+    return `add nodes, ${orMoreCpu}`
   if (autoscaling === undefined) return `raise spec.replicas, set spec.autoscaling, ${orMoreCpu}`
   if (relativeLoadOf([...reports.values()], autoscaling)!.ratio <= 1)
     return 'the other replicas have room, so check how the load balancer spreads the clients'
   return desiredScale.replicas < autoscaling.max
     ? 'the autoscaler adds replicas if this lasts'
     : `raise spec.autoscaling.max, ${orMoreCpu}`
+}
+
+/** Returns why the autoscaler keeps more replicas than the load needs, or null if it does not. */
+export function whyAutoscalerKeepsReplicas(v: PlannerView): string | null {
+  const { replicas, isKeptToSpreadVoters } = v.desiredScale
+  const staying = v.raftMembers.filter((m) => (m.podOrdinal ?? replicas) < replicas - 1)
+  const shared = largestGroupOnOneNode(v, staying)
+  return isKeptToSpreadVoters && shared.length > 1
+    ? `the autoscaler keeps ${replicas} replicas to spread the voters, because ${joinNames(shared)} run on ${nodeOf(v, shared[0]!.podOrdinal)}: ${SHARED_NODE_REMEDY}`
+    : null
 }
 
 function tableWarningOf({ spec, reports }: PlannerView): ConditionState | null {

@@ -8,7 +8,7 @@ import type { Condition, ConditionType, MemberStatusEntry, TrackerClusterStatus 
 import { type ConditionState, conditionState, nextCondition } from '../api/types.ts'
 import { formatRfc3339, parseTimestampMs } from '../api/units.ts'
 import { externalAnnounceUrls } from './announce-urls.ts'
-import { overloadCondition, tableMemoryOf } from './capacity.ts'
+import { overloadCondition, SHARED_NODE_REMEDY, tableMemoryOf } from './capacity.ts'
 import { certificatesReadyCondition } from './certificates.ts'
 import { type ClusterHealth, clusterHealthOf } from './health.ts'
 import { servicesReadyCondition } from './infrastructure.ts'
@@ -72,7 +72,7 @@ export function computeClusterConditions(
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v, health, formed),
     Progressing: settled
-      ? conditionState('False', 'Reconciled', 'the cluster matches its spec')
+      ? conditionState('False', 'Reconciled', decision.message)
       : conditionState(
           DEGRADED_REASON_PATTERN.test(decision.reason) && decision.reason !== 'Recovering'
             ? 'False'
@@ -171,6 +171,11 @@ function degradedCondition(
     return conditionState('True', 'PodCreationFailed', v.observed.podCreationError)
   if (DEGRADED_REASON_PATTERN.test(decision.reason))
     return conditionState('True', decision.reason, decision.message)
+  return overloadCondition(v, failedReplicaCondition(v) ?? fault) ?? capacityCondition(v)
+}
+
+/** Returns the Degraded condition for a replica that is unreachable or cannot start, or null if none is. */
+function failedReplicaCondition(v: PlannerView): ConditionState | null {
   const silent = [...v.unreachableSinceMs].filter(([i]) => v.pods.has(i) || memberOfPod(v, i) !== null)
   // A member counts as unreachable after 15 s. A pod that has not joined yet gets two minutes, since it may
   // still be pulling its image.
@@ -205,7 +210,7 @@ function degradedCondition(
     )
       return conditionState('True', 'PodCannotStart', why)
   }
-  return overloadCondition(v, fault) ?? capacityCondition(v)
+  return null
 }
 
 /** Computes the Degraded condition of a cluster whose replicas all run. */
@@ -247,7 +252,7 @@ function quorumAtRiskCondition(v: PlannerView): ConditionState {
     return conditionState(
       v.spec.topologySpread.nodes === 'Off' ? 'False' : 'True',
       'SharedNode',
-      `${joinNames(shared)} run on ${nodeOf(v, shared[0]!.podOrdinal)}: losing that node loses quorum; see docs/kubernetes/runbooks.md#skepquorumatrisk`,
+      `${joinNames(shared)} run on ${nodeOf(v, shared[0]!.podOrdinal)}: losing that node loses quorum, so ${SHARED_NODE_REMEDY}`,
     )
   return conditionState(
     'False',

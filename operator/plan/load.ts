@@ -7,6 +7,8 @@ import type { ReplicaStatusReport } from '../api/observed.ts'
 export type AutoscalingSpec = NonNullable<SpecWithDefaults['autoscaling']>
 
 const SATURATED_UTILIZATION = 0.9
+/** Below this, the serving threads are not why a replica drops requests. */
+const BUSY_UTILIZATION = 0.5
 /** The same share gives a replica a fault. */
 const MAX_DROPPED_SHARE = 0.01
 /** A saturated replica cannot tell how much more it is asked for, so assume twice its capacity. */
@@ -20,7 +22,10 @@ const REPLICA_LIMIT_FAULT_PATTERN = /^(http|webtorrent)_full$/
 const BOTTLENECKS = {
   disk: ({ fault = '' }) => fault.startsWith('disk_'),
   table: ({ fault }) => fault === 'table_full',
-  commits: isBusyWithCommits,
+  commits: (report) =>
+    isBusyWithCommits(report) ||
+    report.fault === 'commits_stalled' ||
+    (dropsRequests(report) && report.utilization!.serving < BUSY_UTILIZATION),
 } satisfies Record<string, (report: ReplicaStatusReport) => boolean>
 
 export type Bottleneck = keyof typeof BOTTLENECKS
@@ -36,21 +41,24 @@ function isBusyWithCommits({ utilization }: ReplicaStatusReport): boolean {
   return (utilization?.commits ?? 0) > MAX_COMMIT_UTILIZATION
 }
 
+function dropsRequests({ utilization }: ReplicaStatusReport): boolean {
+  return (utilization?.droppedShare ?? 0) > MAX_DROPPED_SHARE
+}
+
 /** Returns the replicas that get more requests than they can serve, and that more replicas could relieve. */
 export function saturatedReplicasOf(reports: readonly ReplicaStatusReport[]): ReplicaStatusReport[] {
   const countsDrops = findBottleneck(reports) === null
   return reports
     .filter(hasMeasuredLoad)
     .filter(
-      ({ utilization, fault = '' }) =>
-        utilization!.serving >= SATURATED_UTILIZATION ||
-        (countsDrops &&
-          (utilization!.droppedShare > MAX_DROPPED_SHARE || REPLICA_LIMIT_FAULT_PATTERN.test(fault))),
+      (report) =>
+        report.utilization!.serving >= SATURATED_UTILIZATION ||
+        (countsDrops && (dropsRequests(report) || REPLICA_LIMIT_FAULT_PATTERN.test(report.fault ?? ''))),
     )
 }
 
 /** False if the replica has only just begun to serve, or if commits hide its load. */
-export function hasMeasuredLoad(report: ReplicaStatusReport): boolean {
+function hasMeasuredLoad(report: ReplicaStatusReport): boolean {
   return report.utilization !== undefined && !isBusyWithCommits(report)
 }
 

@@ -291,11 +291,12 @@ function isScaledAway(v: PlannerView, m: RaftMemberWithHealth): boolean {
 
 /**
  * Begins a scale-down with one change to the voters that the cluster will have at its end. Returns null while
- * a replica that is needed for that may still recover.
+ * a replica that is needed for that may still recover, or while the change would leave too few voters.
  */
 function planFinalVoters(v: PlannerView): PlannerDecision | null {
   const leader = v.leader!
   const candidates = [...votersOf(v).filter((m) => !isScaledAway(v, m)), ...learnersReadyForPromotion(v)]
+  if (candidates.length < Math.min(v.desiredVoterCount, votersOf(v).length)) return null
   const usable = candidates.filter((m) => m.isReachableFromLeader)
   const mayRecover = (ordinal: number) =>
     !usable.some((m) => m.podOrdinal === ordinal) && !hasFailed(v, ordinal)

@@ -9,7 +9,7 @@ import type { Condition } from '../api/types.ts'
 import { formatRfc3339, largestOddAtMost } from '../api/units.ts'
 import { chooseStep, type PlannerCheck } from './attempts.ts'
 import { buildPlannerView } from './build-view.ts'
-import { growthEventsOf, waitForGrowth } from './capacity.ts'
+import { growthEventsOf, waitForGrowth, whyAutoscalerKeepsReplicas } from './capacity.ts'
 import { waitForCertificate } from './certificates.ts'
 import { computeClusterConditions, computeClusterStatus } from './conditions.ts'
 import { keyRotationWaitReason, planNextKeyRotationStep, waitIfNetworkKeyMissing } from './keys.ts'
@@ -154,7 +154,11 @@ export function planReconcile(observed: ObservedCluster, nowMs: number): Reconci
   const decision =
     found ??
     (settled
-      ? waitDecision('Reconciled', 'the cluster matches its spec', REQUEUE_WHEN_IDLE_MS)
+      ? waitDecision(
+          'Reconciled',
+          whyAutoscalerKeepsReplicas(v) ?? 'the cluster matches its spec',
+          REQUEUE_WHEN_IDLE_MS,
+        )
       : waitDecision('PartlyReconciled', `only blocked steps remain: ${messagesOf(blocked)}`))
   const conditions = computeClusterConditions(v, decision, settled, attempts)
   // The status is the only effect of some steps, so it must be that of a retried step too.

@@ -7,13 +7,7 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import type { ObservedPod, ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
 import { formatRfc3339, largestOddAtMost, parseTimestampMs } from '../api/units.ts'
-import {
-  type AutoscalingSpec,
-  findBottleneck,
-  hasMeasuredLoad,
-  relativeLoadOf,
-  saturatedReplicasOf,
-} from './load.ts'
+import { type AutoscalingSpec, findBottleneck, relativeLoadOf, saturatedReplicasOf } from './load.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
 const SCALE_DOWN_LOAD_FRACTION = 0.7
@@ -21,6 +15,8 @@ const SCALE_DOWN_LOAD_FRACTION = 0.7
 const MAX_REPLICAS_PER_CHANGE = 2
 /** For this long after a change, the cluster grows again only when all replicas have measured their load. */
 const REPLICA_STARTUP_MS = 300_000
+/** Missing reports prolong a period of high load by at most this long. */
+const MAX_SILENCE_MS = 300_000
 /** A scale-up this soon after a scale-down reverses it. */
 const REVERSAL_WINDOW_MS = 3_600_000
 const MAX_SCALE_DOWN_DELAY_FACTOR = 16
@@ -48,6 +44,8 @@ export type DesiredScale = {
   readonly autoscaleChangeReason: string
   /** Milliseconds until the next scaling decision is due, or Infinity if none is pending. */
   readonly msUntilNextScalingDecision: number
+  /** True if the load needs fewer replicas, whose voters would not survive the loss of a node. */
+  readonly isKeptToSpreadVoters?: boolean
 }
 
 /** The highest value of `spec.replicas`. */
@@ -74,18 +72,24 @@ export function computeDesiredScale(spec: SpecWithDefaults, inputs: ScalingInput
   const { highSince, lowSince, ...history } = state
   const load = relativeLoadOf(inputs.reports, a)
   // Saturated replicas may miss a status request, so silence does not end a period of high load.
-  if (load === null)
-    return {
-      ...idle,
-      replicas: current,
-      autoscalingState: spec.hibernated ? history : { ...history, highSince },
-    }
+  const mayStillBeHigh =
+    !spec.hibernated &&
+    countMeasuredPods(inputs, current) < current &&
+    nowMs - parseTimestampMs(highSince) < a.upAfterSeconds * 1000 + MAX_SILENCE_MS
+  const unchanged = {
+    ...idle,
+    replicas: current,
+    autoscalingState: mayStillBeHigh ? { ...history, highSince } : history,
+  }
+  if (load === null) return unchanged
 
-  const replicas =
+  const sizes =
     load.ratio > 1
-      ? largerSize(a, current, load.ratio, inputs)
-      : smallerSize(spec, current, load.ratio, inputs)
-  if (replicas === current) return { ...idle, replicas, autoscalingState: history }
+      ? [largerSize(a, current, load.ratio, inputs)]
+      : smallerSizes(a, current, load.ratio, inputs)
+  // A StatefulSet loses its highest ordinals, which may be the only replicas on their nodes.
+  const replicas = sizes.find((n) => canSpreadVoters(spec, inputs, n)) ?? sizes[0] ?? current
+  if (replicas === current) return { ...unchanged, isKeptToSpreadVoters: sizes.length > 1 }
   const isUp = replicas > current
   const since = (isUp ? highSince : lowSince) ?? formatRfc3339(nowMs)
   const delayMs = isUp ? a.upAfterSeconds * 1000 : scaleDownDelayMs(a, state)
@@ -107,37 +111,45 @@ export function computeDesiredScale(spec: SpecWithDefaults, inputs: ScalingInput
 
 /** Returns the size to grow to if the load stays at `ratio` times its target. */
 function largerSize(a: AutoscalingSpec, current: number, ratio: number, inputs: ScalingInputs): number {
+  const { highSince, lastChange } = inputs.status.autoscaling ?? {}
+  // A period of high load begins only after the startup.
   const isStarting =
-    inputs.reports.filter(hasMeasuredLoad).length < current &&
-    inputs.nowMs - parseTimestampMs(inputs.status.autoscaling?.lastChange) < REPLICA_STARTUP_MS
-  return isStarting ? current : Math.min(a.max, current + MAX_REPLICAS_PER_CHANGE, Math.ceil(current * ratio))
+    highSince === undefined &&
+    countMeasuredPods(inputs, current) < current &&
+    inputs.nowMs - parseTimestampMs(lastChange) < REPLICA_STARTUP_MS
+  if (isStarting || scheduledPodsOf(inputs, current).length < current) return current
+  return Math.min(a.max, current + MAX_REPLICAS_PER_CHANGE, Math.ceil(current * ratio))
 }
 
-/** Returns the size to shrink to if the load stays at `ratio` times its target. */
-function smallerSize(
-  spec: SpecWithDefaults,
-  current: number,
-  ratio: number,
-  { reports, pods }: ScalingInputs,
-): number {
-  const isKnown = reports.filter(hasMeasuredLoad).length >= current
-  if (!isKnown || findBottleneck(reports) !== null || saturatedReplicasOf(reports).length > 0) return current
-  const needed = Math.ceil((current * ratio) / SCALE_DOWN_LOAD_FRACTION)
-  let size = Math.min(current, Math.max(spec.autoscaling!.min, current - MAX_REPLICAS_PER_CHANGE, needed))
-  // A StatefulSet loses its highest ordinals, which may be the only replicas on their nodes.
-  if (canSpreadVoters(spec, pods, current)) while (!canSpreadVoters(spec, pods, size)) size++
-  return size
+/** Returns the sizes up to `current` that suffice at `ratio` times the target load, in ascending order. */
+function smallerSizes(a: AutoscalingSpec, current: number, ratio: number, inputs: ScalingInputs): number[] {
+  const { reports } = inputs
+  const scheduled = scheduledPodsOf(inputs, current).length
+  const isKnown = countMeasuredPods(inputs, current) === scheduled
+  if (!isKnown || findBottleneck(reports) !== null || saturatedReplicasOf(reports).length > 0) return []
+  const needed = Math.ceil((scheduled * ratio) / SCALE_DOWN_LOAD_FRACTION)
+  return [...Array(current + 1).keys()]
+    .slice(Math.max(a.min, current - MAX_REPLICAS_PER_CHANGE, needed))
+    .filter((size) => scheduledPodsOf(inputs, size).length >= Math.min(needed, scheduled))
 }
 
-/** True if the first `size` pods can have voters that survive the loss of any node, or need not. */
-function canSpreadVoters(spec: SpecWithDefaults, pods: readonly ObservedPod[], size: number): boolean {
+/** Returns those of the first `size` pods that exist and have a node. The others carry no load. */
+function scheduledPodsOf({ pods }: ScalingInputs, size: number): ObservedPod[] {
+  return pods.filter((pod) => pod.ordinal < size && pod.nodeName !== '')
+}
+
+/** Returns how many of the first `size` pods report their utilization. */
+function countMeasuredPods(inputs: ScalingInputs, size: number): number {
+  return scheduledPodsOf(inputs, size).filter((pod) =>
+    inputs.reports.some(({ name, utilization }) => name === pod.name && utilization !== undefined),
+  ).length
+}
+
+/** True if the first `size` pods can supply all voters, spread over nodes unless the spec says not to. */
+function canSpreadVoters(spec: SpecWithDefaults, inputs: ScalingInputs, size: number): boolean {
   const voters = largestOddAtMost(Math.min(size, spec.maxVoters))
-  if (voters === 1 || spec.topologySpread.nodes === 'Off') return true
-  const podsByNode = Map.groupBy(
-    pods.filter((pod) => pod.ordinal < size),
-    (pod) => pod.nodeName,
-  )
-  const maxPerNode = (voters - 1) / 2
+  const maxPerNode = voters === 1 || spec.topologySpread.nodes === 'Off' ? voters : (voters - 1) / 2
+  const podsByNode = Map.groupBy(scheduledPodsOf(inputs, size), (pod) => pod.nodeName)
   return podsByNode.values().reduce((sum, { length }) => sum + Math.min(length, maxPerNode), 0) >= voters
 }
 

@@ -225,8 +225,8 @@ test('read replicas join as learners, and are kept while there is no leader', ()
 })
 
 test('every shard scales by its own load, above its read replicas and up to the same maximum', () => {
-  const sizeWith = (load: string, readReplicas: number) => {
-    const observed = observe(`spec autoscaling.max=6 autoscaling.upAfterSeconds=0\nload ${load}`)
+  const sizeWith = (lines: string, readReplicas: number) => {
+    const observed = observe(`spec autoscaling.max=6 autoscaling.upAfterSeconds=0\n${lines}`)
     const spec = shardSpecOf(observed.trackerCluster)
     const trackerCluster = buildShardCluster(observed.trackerCluster, 1, spec) as unknown as TrackerCluster
     const members = observed.members.map((m) => ({
@@ -235,10 +235,17 @@ test('every shard scales by its own load, above its read replicas and up to the 
     }))
     return planReconcile({ ...observed, trackerCluster, members }, CASE_START_EPOCH_MS).status.desiredReplicas
   }
-  const saturated = '0:serving=1 1:serving=1 2:serving=1'
+  const saturated = 'load 0:serving=1 1:serving=1 2:serving=1'
+  const withFivePods = `${saturated}\npods 0:ready 1:ready 2:ready 3:ready 4:ready`
   assert.deepEqual(
-    [sizeWith('', 0), sizeWith(saturated, 0), sizeWith('', 2), sizeWith(saturated, 2)],
-    [3, 5, 5, 6],
+    [
+      sizeWith('', 0),
+      sizeWith(saturated, 0),
+      sizeWith('', 2),
+      sizeWith(saturated, 2),
+      sizeWith(withFivePods, 2),
+    ],
+    [3, 5, 5, 5, 6],
   )
 })
 

@@ -79,8 +79,8 @@ export function usageSampleOf(sources: StatsSources, replicaThreadCpu: NodeJS.Cp
     idleMsByServingThread: [performance.eventLoopUtilization().idle, ...sources.udp.idleMsByWorker()],
     servedCount: requestResultsOf(counters).served,
     droppedCount:
-      totalOf(announces, ['shed', 'expired']) +
-      totalOf(scrapes, ['expired']) +
+      totalOf(announces, ['shed', 'busy', 'expired']) +
+      totalOf(scrapes, ['busy', 'expired']) +
       udp.socketDrops +
       udp.backlogDropped,
   }

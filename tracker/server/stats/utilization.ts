@@ -18,7 +18,7 @@ export type UsageSample = {
    */
   readonly idleMsByServingThread: readonly number[]
   readonly servedCount: number
-  /** Requests that were shed, came too late or did not fit into a receive buffer. */
+  /** Requests that were shed, came too late or did not fit into a buffer or queue. */
   readonly droppedCount: number
 }
 

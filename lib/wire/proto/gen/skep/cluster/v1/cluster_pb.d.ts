@@ -1830,7 +1830,7 @@ export declare type Utilization = Message<"skep.cluster.v1.Utilization"> & {
   commits: number;
 
   /**
-   * The share of the requests that were shed, came too late or did not fit into a receive buffer.
+   * The share of the requests that were shed, came too late or did not fit into a buffer or queue.
    *
    * @generated from field: double dropped_share = 3;
    */
@@ -1867,7 +1867,7 @@ export declare type UtilizationJson = {
   commits?: number | "NaN" | "Infinity" | "-Infinity";
 
   /**
-   * The share of the requests that were shed, came too late or did not fit into a receive buffer.
+   * The share of the requests that were shed, came too late or did not fit into a buffer or queue.
    *
    * @generated from field: double dropped_share = 3;
    */
