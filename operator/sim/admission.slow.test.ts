@@ -73,7 +73,7 @@ const GOALS: Record<string, Goal> = {
   },
   'the cluster scales down': {
     atSeconds: 260,
-    needs: ['apply StatefulSet'],
+    needs: ['apply StatefulSet', 'demote'],
     isMet: ({ kubernetes }) => kubernetes.listReplicaPods().length === 3,
   },
   'a lost replica is replaced': {
