@@ -5,8 +5,9 @@ import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
 import type { KubeObject } from '../api/clients.ts'
 import { CLUSTER_SPEC_SCHEMA } from '../api/cluster-spec.ts'
+import type { TrackerCluster } from '../api/types.ts'
 import { LIFECYCLE_SPEC_CHANGES, runSimulation, Simulation } from './simulation.ts'
-import { VALUES_BY_SPEC_FIELD } from './spec-fields.ts'
+import { isSpecAdmitted, VALUES_BY_SPEC_FIELD } from './spec-fields.ts'
 import { simulateTorrent } from './torrents.ts'
 
 const SEED_COUNT = 2
@@ -39,6 +40,16 @@ function fieldPathsOf({ wrapped, entries }: FieldSchema, path: readonly string[]
 
 test('the simulation has values for each field of the spec (add them to spec-fields.ts)', () => {
   assert.deepEqual(Object.keys(VALUES_BY_SPEC_FIELD).sort(), fieldPathsOf(CLUSTER_SPEC_SCHEMA).sort())
+})
+
+test('like the CRD, the simulation admits a memory that rounds up to that of the status', () => {
+  const stored = {
+    metadata: { name: 't' },
+    spec: { memory: '2Gi' },
+    status: { clusterID: 'c', memory: '1431Mi' },
+  } as TrackerCluster
+  assert.ok(isSpecAdmitted(stored, { memory: '1500M' }))
+  assert.ok(!isSpecAdmitted(stored, { memory: '1430Mi' }))
 })
 
 // Tests the invariant checks themselves by violating each one in a healthy three-replica cluster.

@@ -182,12 +182,13 @@ export function isSpecAdmitted(stored: TrackerCluster, spec: TrackerClusterSpec)
   if (validateCluster(withDefaultImage({ ...stored, spec }, image)).length > 0) return false
   const { clusterID, memory, storageSize = '0' } = stored.status ?? {}
   const [before, after] = [withSpecDefaults(stored.spec), withSpecDefaults(spec)]
-  const isAtLeast = (size: string, ...anyOf: string[]): boolean =>
-    anyOf.some((min) => parseByteQuantity(size)! >= parseByteQuantity(min)!)
+  const bytesOf = (size: string): number => parseByteQuantity(size)!
+  // status.memory is rounded up to whole MiB.
+  const holdsTable = memory !== undefined && bytesOf(after.memory) + 2 ** 20 > bytesOf(memory)
   return (
     clusterID === undefined ||
-    (isAtLeast(after.memory, before.memory, memory ?? before.memory) &&
-      isAtLeast(after.storage.size, before.storage.size, storageSize) &&
+    ((holdsTable || bytesOf(after.memory) >= bytesOf(before.memory)) &&
+      bytesOf(after.storage.size) >= Math.min(bytesOf(before.storage.size), bytesOf(storageSize)) &&
       isDeepStrictEqual(after.restoreFrom, before.restoreFrom))
   )
 }
