@@ -137,6 +137,8 @@ export type ObservedNetworkKey = {
   readonly isOperatorGenerated: boolean
   /** IDs (hashes) of the network keys, active key first. Empty if there is no usable key. */
   readonly keyIds: readonly string[]
+  /** Why the operator may not read the user's Secret. */
+  readonly refusal?: string
   /**
    * The value of the user's skep.dev/rotate-key annotation that requested the latest key rotation, or '' if
    * the key was never rotated. It is stored in the Secret's skep.dev/rotation annotation.

@@ -86,14 +86,18 @@ function checkReplicaAndVoterCounts(s: SpecWithDefaults, report: ReportFieldErro
     report('spec.maxVoters', `must be at least ${required}, because spec.tolerateFailures is ${f}`)
 }
 
+/** Returns the memory that a replica needs beside its swarm table. */
+export function memoryOverheadBytesOf({ maxWebSockets, tls }: SpecWithDefaults): number {
+  return REPLICA_MEMORY_OVERHEAD_BYTES + extraMemoryBytesFor(maxWebSockets, tls.mode !== 'off')
+}
+
 function checkMemoryLimit(s: SpecWithDefaults, report: ReportFieldError): void {
   const memory = parseByteQuantity(s.memory)
   const limit = s.resources?.limits?.memory
   const limitBytes = limit === undefined ? null : parseByteQuantity(String(limit))
   if (limit !== undefined && limitBytes === null)
     report('spec.resources.limits.memory', `must be a quantity such as 1Gi, not "${limit}"`)
-  const overheadBytes =
-    REPLICA_MEMORY_OVERHEAD_BYTES + extraMemoryBytesFor(s.maxWebSockets, s.tls.mode !== 'off')
+  const overheadBytes = memoryOverheadBytesOf(s)
   if (limitBytes !== null && memory !== null && limitBytes < memory + overheadBytes)
     report(
       'spec.resources.limits.memory',

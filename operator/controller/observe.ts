@@ -159,19 +159,22 @@ async function readSecretOverrides(
   const { networkKey: mounted, certificateSecretName: mountedCertificate } = mountedSecretsOf(pod)
   const s = withSpecDefaults(cluster.spec)
   const { secretName = networkKeySecretName(name), key } = s.networkKey
-  const readKeys = async (at: typeof mounted): Promise<readonly string[]> => {
+  const state = clusterState(context, cluster)
+  const readKeysUnlessRefused = async (at: typeof mounted): Promise<readonly string[] | null> => {
     const secret = await readSecretOrRefusal(api, cluster, at.secretName, false)
-    return secret === null || secret instanceof ApiError
-      ? []
-      : readNetworkKeys(secret, at.key).keysActiveFirst
+    if (secret instanceof ApiError) return null
+    return secret === null ? [] : readNetworkKeys(secret, at.key).keysActiveFirst
   }
   const overrides: SpecOverride[] = []
   if (secretName !== mounted.secretName || key !== mounted.key) {
-    const keys = await readKeys({ secretName, key })
-    overrides.push(...networkKeyOverrides(cluster, mounted, await readKeys(mounted), { secretName, keys }))
+    const keys = (await readKeysUnlessRefused({ secretName, key })) ?? []
+    // One upgrade of the chart may replace both the Secret and the permission to read it.
+    const rememberedKeys = state.networkKeys.length > 0 ? state.networkKeys : null
+    const mountedKeys = (await readKeysUnlessRefused(mounted)) ?? rememberedKeys
+    overrides.push(...networkKeyOverrides(cluster, mounted, mountedKeys, { secretName, keys }))
   }
   if (s.tls.secretName !== undefined && s.tls.secretName !== mountedCertificate) {
-    const certificate = await readCertificateSecret(api, cluster, clusterState(context, cluster))
+    const certificate = await readCertificateSecret(api, cluster, state)
     overrides.push(...certificateOverrides(cluster, mountedCertificate, certificate?.error ?? ''))
   }
   return overrides
@@ -330,13 +333,19 @@ async function readNetworkKeySecret(
   const { name } = resource.metadata
   const { secretName, key } = withSpecDefaults(resource.spec).networkKey
   const isOperatorGenerated = secretName === undefined
-  const secret = await readSecret(
-    api,
-    resource,
-    secretName ?? networkKeySecretName(name),
-    isOperatorGenerated,
-  )
+  const secret = isOperatorGenerated
+    ? await readSecret(api, resource, networkKeySecretName(name), true)
+    : await readSecretOrRefusal(api, resource, secretName, false)
   if (secret === null) return null
+  if (secret instanceof ApiError)
+    return {
+      secretName: secretName!,
+      isOperatorGenerated,
+      keyIds: [],
+      rotationId: '',
+      phase: 'Done',
+      refusal: secret.message,
+    }
   const { keysActiveFirst, rotationId, phase } = readNetworkKeys(secret, key)
   if (keysActiveFirst.length > 0) state.networkKeys = keysActiveFirst
   return {

@@ -9,6 +9,7 @@ import type { ListedShard } from '../api/observed.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { observedClusterFromCase, parseCaseLinesByKeyword } from '../plan/fixtures/case-format.ts'
 import { createDemoCluster, createTestContext, type TestContext } from './fixtures/context.ts'
+import { toObservedStatefulSet } from './observe-objects.ts'
 import { reconcileCluster } from './reconcile.ts'
 
 function clusterIdOf(shard: number): string {
@@ -16,7 +17,7 @@ function clusterIdOf(shard: number): string {
 }
 
 /** Returns a control API whose routing table completes every change at once. */
-function createControlApi(root: string): ReplicaControlApi {
+function createControlApi(root: string, tableMiBByShard: readonly number[]): ReplicaControlApi {
   const lines = parseCaseLinesByKeyword('pods 0:ready\nraft 0:voter,leader')
   const report = observedClusterFromCase(lines, Date.now(), null).members[0]!.report!
   const phases: ListedShard['phase'][] = ['Active']
@@ -25,7 +26,8 @@ function createControlApi(root: string): ReplicaControlApi {
       const shard = clusterName === root ? 0 : 1
       phases[shard] ??= 'Standby'
       const members = report.members.map((member) => ({ ...member, name }))
-      return { ...report, name, members, clusterID: clusterIdOf(shard) }
+      const tableMemoryBytes = (tableMiBByShard[shard] ?? 0) * 2 ** 20
+      return { ...report, name, members, tableMemoryBytes, clusterID: clusterIdOf(shard) }
     },
     listShards: async () => ({
       shards: phases.map((phase, id) => ({ id, phase, clusterID: clusterIdOf(id), slots: 0, lastError: '' })),
@@ -84,10 +86,10 @@ async function settleWith(
   assert.fail(context.writeAndEventLog.slice(-10).join('\n'))
 }
 
-function createContext(): TestContext {
+function createContext(tableMiBByShard: readonly number[] = []): TestContext {
   const context = {
     ...createTestContext(),
-    replicaControl: createControlApi('demo'),
+    replicaControl: createControlApi('demo', tableMiBByShard),
     nowMs: (): number => context.currentTimeMs,
   }
   return context
@@ -133,4 +135,34 @@ test('a new shard gets the memory of the table if spec.memory is less', async ()
     memory: '1024Mi',
     resources: { limits: { memory: '1280Mi' } },
   })
+})
+
+test('a shard keeps its memory if a raise is taken back before its status shows the grown table', async () => {
+  const tableMiBByShard = [512, 512]
+  const context = createContext(tableMiBByShard)
+  const { api, apiServer } = context
+  const setMemory = (memory: string): void => {
+    const root = apiServer.get('TrackerCluster', 'ns', 'demo')!
+    apiServer.updateObject(root, { spec: { ...root.spec, memory } })
+  }
+  const templateMiBOf = (name: string): number =>
+    toObservedStatefulSet(api.getCached('StatefulSet', 'ns', name)!).memoryBytes! / 2 ** 20
+  createDemoCluster(context, { replicas: 1 })
+  await settleWith(context, 2)
+  setMemory('1Gi')
+  await settleWith(context, 2, 'UpdatingShards')
+  await reconcileCluster(context, 'ns', 'demo-s1')
+  tableMiBByShard[1] = 1024
+  setMemory('512Mi')
+  for (let round = 0; round < 10; round++) {
+    context.currentTimeMs += 1000
+    for (const name of ['demo', 'demo-s1']) {
+      syncPod(context, name)
+      await reconcileCluster(context, 'ns', name)
+      assert.equal(templateMiBOf('demo-s1'), 1024)
+    }
+  }
+  assert.equal(templateMiBOf('demo'), 1024)
+  const { conditions } = apiServer.get('TrackerCluster', 'ns', 'demo')!.status!
+  assert.match(conditions!.find(({ type }) => type === 'Degraded')!.message, /set it to 1024Mi/)
 })

@@ -18,7 +18,7 @@ const MAX_STATUS_REPORT_AGE_MS = 10_000
  */
 const MAX_CAUGHT_UP_LAG_ENTRIES = 256
 /** Maximum age of the leader's status report. It is short because membership decisions rely on the report. */
-const MAX_LEADER_REPORT_AGE_MS = 3000
+export const MAX_LEADER_REPORT_AGE_MS = 3000
 /** Time added to the heartbeat timeout before a member counts as dead, to allow for delayed reports. */
 const HEARTBEAT_TIMEOUT_MARGIN_MS = 2000
 /** The tracker's election timeout, in keepalive intervals. */

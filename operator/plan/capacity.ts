@@ -8,6 +8,7 @@ import type { ObservedInputs } from '../api/observed.ts'
 import type { PlannedKubeEvent } from '../api/steps.ts'
 import { type ConditionState, conditionState } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
+import { MAX_LEADER_REPORT_AGE_MS } from './build-view.ts'
 import { recordedClusterId } from './decisions.ts'
 import { type Bottleneck, findBottleneck, relativeLoadOf, saturatedReplicasOf } from './load.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
@@ -108,10 +109,13 @@ export function tableBytesOf(observed: ObservedInputs): number {
   )
 }
 
+/** Matches the errors with which a quota, a LimitRange or a policy rejects a pod for its size. */
+const POD_TOO_LARGE_PATTERN = /memory|quota|resource|limit/i
+
 /**
  * Returns the size to which the table may grow, or may have grown unobserved. It grows to the smallest offer
  * of its members. Only a member that the spec keeps, and whose pod is not about to be replaced, prevents
- * that.
+ * that. One that is down may have agreed earlier, unless it never ran or the leader reports the size.
  */
 export function possibleTableBytesOf(observed: ObservedInputs): number {
   const { trackerCluster, statefulSet, bootstrapConfig, pods } = observed
@@ -123,13 +127,19 @@ export function possibleTableBytesOf(observed: ObservedInputs): number {
   const kept = autoscaling ? Math.min(status?.desiredReplicas ?? autoscaling.min, autoscaling.max) : replicas
   const reports = observed.members.flatMap(({ report }) => report ?? [])
   const { members = [] } = reports.sort((a, b) => b.commitIndex - a.commitIndex)[0] ?? {}
+  const isSizeCurrent = observed.members.some(
+    ({ report, reportAgeMs }) => report?.isLeader && reportAgeMs <= MAX_LEADER_REPORT_AGE_MS,
+  )
+  const { podCreationError } = observed
   const offers = [...Array(Math.min(kept, size)).keys()]
     .filter((i) => members.length === 0 || members.some((m) => m.name === replicaPodName(metadata.name, i)))
     .map((ordinal) => {
       const pod = pods.find((p) => p.ordinal === ordinal)
-      if (pod === undefined && observed.podCreationError !== '') return 0
+      if (pod === undefined && podCreationError !== '')
+        return isSizeCurrent || POD_TOO_LARGE_PATTERN.test(podCreationError) ? 0 : templateBytes
       if (pod === undefined || pod.isTerminating) return templateBytes
-      if (pod.waitingReason !== '') return 0
+      const mayHaveRun = pod.lastExitCode !== null && pod.usageError === undefined
+      if (pod.waitingReason !== '' && (isSizeCurrent || !mayHaveRun)) return 0
       const { report } = observed.members.find(({ podUid }) => podUid === pod.uid) ?? {}
       return report?.offeredMemoryBytes ?? pod.memoryBytes ?? 0
     })

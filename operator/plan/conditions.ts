@@ -15,6 +15,7 @@ import { servicesReadyCondition } from './infrastructure.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
+import { specNotAppliedCondition } from './overrides.ts'
 import { stalledConditionOfShards, worstConditionOfShards } from './shards-status.ts'
 import { storageSizeOf } from './storage.ts'
 import {
@@ -67,7 +68,10 @@ export function computeClusterConditions(
   )
   // A new or hibernated cluster is not expected to serve.
   const outage = formed && !v.spec.hibernated ? health.outage : null
-  const own = withBlockedSteps(degradedCondition(v, decision, health.fault), attempts, v.nowMs)
+  const own = [specNotAppliedCondition(v), failingStepsCondition(attempts, v.nowMs)].reduce(
+    withProblem,
+    degradedCondition(v, decision, health.fault),
+  )
   const degraded = worstConditionOfShards(v, 'Degraded', own)
   const all: Record<ConditionType, ConditionState | null> = {
     Ready: readyCondition(v, health, formed),
@@ -277,22 +281,22 @@ function blockedStepsCondition(attempts: readonly StepAttempt[]): ConditionState
   return conditionState('True', reason, texts.join('; '))
 }
 
-/** Adds the blocked steps to the Degraded condition. Another problem keeps its reason. */
-function withBlockedSteps(
-  degraded: ConditionState,
-  attempts: readonly StepAttempt[],
-  nowMs: number,
-): ConditionState {
-  const blocked = blockedStepsCondition(
+/** Describes the steps that have been blocked for long enough to set the Degraded condition. */
+function failingStepsCondition(attempts: readonly StepAttempt[], nowMs: number): ConditionState | null {
+  return blockedStepsCondition(
     attempts.filter(
       ({ count, error, sinceMs }) =>
         count >= DEGRADED_AFTER_ATTEMPTS || (error !== '' && nowMs - sinceMs >= DEGRADED_AFTER_FAILING_MS),
     ),
   )
-  if (blocked === null) return degraded
+}
+
+/** Adds a problem to the Degraded condition. An earlier problem keeps its reason. */
+function withProblem(degraded: ConditionState, problem: ConditionState | null): ConditionState {
+  if (problem === null || problem.reason === degraded.reason) return degraded
   return degraded.status === 'True'
-    ? { ...degraded, message: `${degraded.message}; ${blocked.message}` }
-    : blocked
+    ? { ...degraded, message: `${degraded.message}; ${problem.message}` }
+    : problem
 }
 
 function stalledCondition(

@@ -13,8 +13,8 @@ export function waitIfNetworkKeyMissing(v: PlannerView): PlannerDecision | null 
   if (secretName === undefined || (observed !== null && observed.keyIds.length > 0)) return null
   return waitDecision(
     'NetworkKeyMissing',
-    observed === null
-      ? `spec.networkKey.secretName: Secret ${secretName} not found`
+    observed === null || observed.refusal !== undefined
+      ? `spec.networkKey.secretName: Secret ${secretName} ${observed ? `cannot be read (${observed.refusal})` : 'not found'}`
       : `spec.networkKey: Secret ${secretName} has no valid network key in entry ${key} (generate one with openssl rand -hex 32)`,
   )
 }

@@ -70,11 +70,20 @@ export function waitForLeader(v: PlannerView): PlannerDecision | null {
 function adviceForLostQuorum(v: PlannerView, missingVoters: number): string {
   const { recovery } = v.status
   if (recovery?.phase === 'Refused') return recovery.message
-  const failing = v.observed.pods.filter((p) => !v.reports.has(p.ordinal) && failsWithAnyVolume(v, p))
+  const failing = [...Array(v.observed.statefulSet?.replicas ?? 0).keys()].filter((ordinal) => {
+    const pod = v.pods.get(ordinal)
+    if (pod === undefined) return v.observed.podCreationError !== ''
+    // Only its events show why a scheduled pod stays pending. A Secret or a ConfigMap may be missing.
+    const isBeingSetUp = pod.phase === 'Pending' && pod.nodeName !== '' && !pod.isTerminating
+    return (
+      !v.reports.has(ordinal) && (failsWithAnyVolume(v, pod) || (isBeingSetUp && pod.lastExitCode === null))
+    )
+  })
   if (failing.length < missingVoters)
     return 'Restart the stopped replicas or their nodes; if they are permanently lost, recover with the annotation skep.dev/recover'
-  const why = failing.map((p) => whyPodCannotStart(v, p.ordinal)).find((text) => text !== null)
-  return `The quorum returns once the replicas can start: ${why ?? `see the log of ${failing[0]!.name}`}`
+  const why = failing.map((ordinal) => whyPodCannotStart(v, ordinal)).find((text) => text !== null)
+  const source = v.pods.get(failing[0]!)?.phase === 'Pending' ? 'events of pod' : 'log of'
+  return `The quorum returns once the replicas can start: ${why ?? `see the ${source} ${podNameOf(v, failing[0]!)}`}`
 }
 
 /** True if the pod cannot start or keeps crashing, and its volume is not the cause. */

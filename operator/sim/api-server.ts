@@ -260,6 +260,8 @@ export type FaultInjectionState = {
   requestFailureProbability: number
   /** The kind of write that always fails, or null. */
   refusedWrite: WriteKind | null
+  /** The name of an object that the operator may not read. */
+  unreadableName?: string | undefined
   /**
    * Number of crash points until the operator crashes, or Infinity for never. A crash point is the moment
    * just before or just after one of the operator's writes.

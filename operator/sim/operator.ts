@@ -139,7 +139,10 @@ function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCach
     getCached: (kind, namespace, name) => cache.get(kind, namespace, name),
     kindWithStalledWatch: () => null,
     readClusterScoped: () => Promise.resolve(null),
-    getFromServer: (kind, namespace, name) => Promise.resolve(apiServer.get(kind, namespace, name)),
+    async getFromServer(kind, namespace, name) {
+      if (name === s.faultInjection.unreadableName) throw new ApiError(HTTP_FORBIDDEN, REFUSAL_REASON)
+      return apiServer.get(kind, namespace, name)
+    },
     serverSideApply: (object, options) =>
       writing(`apply ${object.kind} ${object.metadata.name}`, () => {
         if (options?.dryRun) return apiServer.admit(object)

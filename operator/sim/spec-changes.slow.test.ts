@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { certificateSecretName } from '../api/names.ts'
 import type { TrackerClusterSpec } from '../api/types.ts'
 import { mutateObject, type WriteKind } from './admission.ts'
 import { Simulation } from './simulation.ts'
@@ -93,16 +94,67 @@ test('a cluster that is recreated on its volumes with too little memory gets wha
   })
 })
 
-test('no condition advises a recovery while replicas cannot start', async () => {
+for (const [path, value, cause] of [
+  ['options', { [MISSING]: 'on' }, /is not running.*unknown option/],
+  ['pod.serviceAccountName', MISSING, /serviceAccountName: not found/],
+  ['services.http.trustedProxiesConfigMap', MISSING, /see the events of pod t-/],
+] as const)
+  test(`no condition advises a recovery while replicas cannot start because of ${path}`, async () => {
+    await simulate({}, 60, (sim, seconds) => {
+      if (seconds === 0) sim.specEditor.setFields({ [path]: value })
+      if (seconds === 10) deleteAllPods(sim)
+      if (seconds !== 60) return
+      assert.doesNotMatch(JSON.stringify(sim.apiServer.get('TrackerCluster', 'n', 't')), /skep.dev\/recover/)
+      assert.match(conditionOf(sim, 'Degraded').message, cause)
+      sim.specEditor.setFields({ [path]: undefined })
+    })
+  })
+
+test('TLS stays off while the Secret that would enable it is missing', async () => {
   await simulate({}, 60, (sim, seconds) => {
-    if (seconds === 0) sim.specEditor.setFields({ options: { [MISSING]: 'on' } })
-    if (seconds === 10) deleteAllPods(sim)
+    if (seconds === 0) sim.specEditor.setFields({ 'tls.secretName': MISSING })
+    if (seconds === 20) deleteAllPods(sim)
     if (seconds !== 60) return
-    assert.match(conditionOf(sim, 'Degraded').message, /is not running.*unknown option/)
-    assert.doesNotMatch(JSON.stringify(sim.apiServer.get('TrackerCluster', 'n', 't')), /skep.dev\/recover/)
-    sim.specEditor.setFields({ options: undefined })
+    assert.equal(conditionOf(sim, 'Ready').status, 'True')
+    assert.equal(conditionOf(sim, 'CertificatesReady').reason, 'SecretMissing')
   })
 })
+
+test('a generated certificate keeps its names while the Secret that replaces it is missing', async () => {
+  await simulate({ tls: { mode: 'optional', dnsNames: ['tracker.example'] } }, 20, (sim, seconds) => {
+    if (seconds === 0) sim.specEditor.setFields({ tls: { secretName: MISSING } })
+    const { data } = sim.apiServer.get('Secret', 'n', certificateSecretName('t'))!
+    assert.match(atob(data!['tls.crt']!), /tracker\.example/)
+    if (seconds === 20) sim.specEditor.setFields({ 'tls.secretName': USER_SECRETS.certificate })
+  })
+})
+
+test('a value that is not applied is reported while a rollout is stuck', async () => {
+  await simulate({}, 30, (sim, seconds) => {
+    if (seconds === 0) sim.specEditor.setFields({ 'image.tag': 'bad', 'networkKey.secretName': MISSING })
+    if (seconds !== 30) return
+    assert.match(conditionOf(sim, 'Degraded').message, /ImagePullBackOff.*the replicas keep Secret/)
+    sim.specEditor.setFields({ 'image.tag': '1.2.0', 'networkKey.secretName': undefined })
+  })
+})
+
+for (const restartsOperator of [false, true])
+  test(`the network key stays if its Secret becomes unreadable, ${restartsOperator ? 'with' : 'without'} a restart of the operator`, async () => {
+    await simulate({}, 90, (sim, seconds) => {
+      if (seconds === 0) sim.specEditor.setFields({ 'networkKey.secretName': USER_SECRETS.sameKey })
+      if (seconds === 60) {
+        sim.faultInjection.unreadableName = USER_SECRETS.sameKey
+        sim.specEditor.setFields({ 'networkKey.secretName': USER_SECRETS.otherKey })
+        if (restartsOperator) sim.crashOperator('for the upgrade')
+      }
+      assert.doesNotMatch(JSON.stringify(sim.apiServer.get('StatefulSet', 'n', 't')), /other-key/)
+      if (seconds !== 90) return
+      assert.match(conditionOf(sim, 'Degraded').message, /same-key cannot be read.*other-key/)
+      // Only an operator that remembers the key can tell that the generated Secret has it too.
+      if (restartsOperator) sim.faultInjection.unreadableName = undefined
+      sim.specEditor.setFields({ 'networkKey.secretName': undefined })
+    })
+  })
 
 test('a container that restarts in an outdated pod keeps its ports and options', async () => {
   await simulate({ hostNetwork: true }, 30, (sim, seconds) => {
