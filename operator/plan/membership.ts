@@ -476,7 +476,7 @@ export function planScaleDown(v: PlannerView): PlannerDecision | null {
   if (leavingVoters.some((m) => m.podOrdinal === top))
     return waitDecision(
       'ScalingDown',
-      `cannot demote ${joinNames(leavingVoters)} yet: too few of the replicas that stay are ready to vote`,
+      `waiting to demote ${joinNames(leavingVoters)}: the replicas that stay cannot take over yet`,
     )
   return stepDecision(
     resizeStep(v, top, 'shrink'),
