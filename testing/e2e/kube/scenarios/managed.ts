@@ -92,6 +92,9 @@ async function removeVoters(release: Release): Promise<void> {
   assert.notEqual((await getClusterStatus(context)).members![3]!.role, 'Learner')
   await scaleTo(context, 4, 3)
   await assertNoDatagramLost(context)
+  await scaleTo(context, 3, 5)
+  await scaleTo(context, 5, 3)
+  await assertNoDatagramLost(context)
 }
 
 async function drainNodeOfLeader(release: Release): Promise<void> {
