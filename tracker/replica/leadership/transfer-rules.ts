@@ -166,11 +166,10 @@ function repairs(
   return successorsOf(view).flatMap((target) => {
     const gains = followers.flatMap(({ id }) => {
       if (id === target.id) return []
-      const targetLink = linkBetween(target.id, id)
+      const [leaderLink, targetLink] = [linkBetween(leaderId, id), linkBetween(target.id, id)]
       if (targetLink.state !== 'good') return []
-      // If the target's link has failed before, two members may be failing in turns.
-      const setbacks = Math.max(attemptsFor(view, id), Math.min(1, targetLink.faultAgesMs.length))
-      const wait = waitToReplace(linkBetween(leaderId, id), targetLink, setbacks)
+      const setbacks = setbacksOf(leaderLink, targetLink, attemptsFor(view, id))
+      const wait = waitToReplace(leaderLink, targetLink, setbacks)
       return wait ? { targetId: target.id, followerId: id, wait } : []
     })
     if (gains.length === 0 || !isFit(view, target)) return []
@@ -178,6 +177,17 @@ function repairs(
     gains.sort((a, b) => remainingMs(a.wait) - remainingMs(b.wait))
     return gains[lostFollowersOf(view, target.id)] ?? []
   })
+}
+
+/** Returns how many signs there are that a transfer would not serve the follower for long. */
+function setbacksOf({ badMs }: LinkQuality, { faultAgesMs }: LinkQuality, attempts: number): number {
+  const [faultAgeMs] = faultAgesMs
+  if (faultAgeMs === undefined) return attempts
+  // Both links have failed together, so the follower is at fault. After packet loss, TCP's back-off makes
+  // one link recover seconds later than another.
+  if (faultAgeMs < badMs) return attempts + 1
+  // The target has failed at another time, so it and the leader may be failing in turns.
+  return Math.max(attempts, 1)
 }
 
 /** Returns the number of recent transfers that were meant to serve follower `id`. */
