@@ -10,7 +10,7 @@ import { type RunMode, runSimulation } from './runner/run.ts'
 const MAX_SEEDS_TO_FIND_BUG = 100
 /** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
 const FIRST_SEEDS: Partial<Record<InjectedBug, number>> = {
-  'follower-needs-no-lease': 34,
+  'follower-needs-no-lease': 67,
   'records-copy-address': 48,
   'heartbeats-await-disk': 29,
   'trusts-any-leader': 18,
@@ -97,6 +97,8 @@ for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[
         printTraceLine: null,
       })
       if (firstViolation === null) continue
+      // A broken lease often shows first in a backup. The check of the responses must find it too.
+      if (firstViolation.startsWith('a backup') && !check.test(firstViolation)) continue
       assert.match(firstViolation, check)
       return t.diagnostic(`seed ${seed}`)
     }
