@@ -45,7 +45,8 @@ for (const [name, mount, options] of [
           () => `metainfo/${randomBytes(20).toHex()}` as const,
         )
         try {
-          for (const key of keys) await database.write([[key, randomBytes(10_000)]])
+          // Like a .torrent file, each value starts with "d". Random bytes can look like the compressed form.
+          for (const key of keys) await database.write([[key, randomBytes(10_000).fill('d', 0, 1)]])
           if (restarts) await database.release()
           disk.fill()
           await assert.rejects(database.write([['large', randomBytes(3 << 20)]]), { code: 'ENOSPC' })
