@@ -13,6 +13,8 @@
 // testdata/0.8.0.tar.gz has `files` and two data directories of one agent, which ran in /srv/skep. It
 // downloaded SONG, created its short link and paired a phone. `killed` is what `kill -9` left during another
 // download, with two transactions that were not synced. `stopped` followed one more start and a clean stop.
+//
+// record.ts describes the recordings of later releases.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
@@ -25,12 +27,12 @@ import { editState, readStateText } from '../storage/sim/state.ts'
 import { assertReportedKeptFiles, CONCURRENT_TEST_OPTIONS, Fixture } from './fixtures/ownership.ts'
 import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 import { assertSurvivesCrashAtEachStep } from './fixtures/state-crashes.ts'
+import { FILM, type Recording, SONG } from './record.ts'
 
 const ALBUM = testTorrent('album', {
   'one.flac': Buffer.alloc(20_000, 'one'),
   'two.flac': Buffer.alloc(20_000, 'two'),
 })
-const FILM = testTorrent('film.mkv', Buffer.alloc(40_000, 'frame'))
 const NOTES = { infoHash: '6b436a9928274602ea81b4c7c1249cd60a6a40f4' }
 const SHOW = testTorrent('show', {
   'e1.mkv': Buffer.alloc(20_000, 'e1'),
@@ -43,7 +45,6 @@ const PHOTOS = testTorrent('photos', {
   'theirs.jpg': Buffer.alloc(20_000, 'theirs'),
 })
 const THESIS = { infoHash: 'd1a686fcd8a8f21fd12334dc178ca4ee513e5180' }
-const SONG = testTorrent('song.ogg', Buffer.alloc(50_000, 'song'))
 const SONG_LINK_PATHS = { '0.7.0': '/76KNUaiuSEGMWeKJXlx32w', '0.8.0': '/xMQhYiyWn5NF8BJFUB_7Gg' }
 const USER_FILES = {
   'notes.txt': Buffer.alloc(20_000, 'notes'),
@@ -76,9 +77,9 @@ async function unpack(t: TestContext, release: string): Promise<Fixture> {
   return f
 }
 
-function editPaths(f: Fixture, edit = (text: string) => text): void {
+function editPaths(f: Fixture, edit = (text: string) => text, recordedDir = '/srv/skep'): void {
   for (const key of ['record', 'ledger', 'settings'])
-    editState(f.statePath, key, (text) => edit(text).replaceAll('/srv/skep', f.baseDir))
+    editState(f.statePath, key, (text) => edit(text).replaceAll(recordedDir, f.baseDir))
 }
 
 async function assertRemovesOnlyDownloads(f: Fixture): Promise<void> {
@@ -183,7 +184,7 @@ describe('a data directory of release 0.8.0', () => {
       editPaths(f)
       for (let start = 0; start < 2; start++) {
         await f.restartAgent()
-        assert.deepEqual(await observe(f, '0.8.0'), {
+        assert.deepEqual(await observe(f, SONG_LINK_PATHS['0.8.0']), {
           downloadedBytes: SONG.data.length,
           linkStatus: 200,
           devices: 1,
@@ -212,6 +213,29 @@ describe('a data directory of release 0.8.0', () => {
     })
 })
 
+const LATER_RELEASES = fs
+  .readdirSync(join(import.meta.dirname, 'testdata'))
+  .map((name) => name.replace('.tar.gz', ''))
+  .filter((release) => !(release in SONG_LINK_PATHS))
+
+for (const release of LATER_RELEASES)
+  for (const name of ['stopped', 'killed'])
+    test(`an agent of ${release} that was ${name} keeps its ownership, links and devices`, async (t) => {
+      const f = await unpack(t, release)
+      const recording: Recording = JSON.parse(fs.readFileSync(join(f.baseDir, 'recording.json'), 'utf8'))
+      fs.renameSync(join(f.baseDir, name), join(f.baseDir, 'data'))
+      editPaths(f, undefined, recording.baseDir)
+      await f.restartAgent()
+      assert.deepEqual(await observe(f, recording.linkPath), {
+        downloadedBytes: SONG.data.length,
+        linkStatus: 200,
+        devices: 1,
+      })
+      await f.fetchFromSeeder(FILM)
+      f.assertExactFiles({ 'song.ogg': SONG.data, 'film.mkv': FILM.data })
+      for (const torrent of [SONG, FILM]) assert.equal((await f.removeWithData(torrent)).deleted, 1)
+    })
+
 test('rejects a data directory of release 0.6.0, and leaves it unchanged', async (t) => {
   for (const name of [`torrents/${BOOK.infoHash}.json`, 'agent-id', 'state.db.sources/agent-id']) {
     const f = await Fixture.createWithoutAgent(t)
@@ -223,10 +247,10 @@ test('rejects a data directory of release 0.6.0, and leaves it unchanged', async
   }
 })
 
-async function observe(f: Fixture, release: keyof typeof SONG_LINK_PATHS = '0.7.0') {
+async function observe(f: Fixture, linkPath = SONG_LINK_PATHS['0.7.0']) {
   return {
     downloadedBytes: (await f.waitForState(SONG, 'seeding')).downloadedBytes,
-    linkStatus: (await fetch(`http://${f.addresses.peer}${SONG_LINK_PATHS[release]}`)).status,
+    linkStatus: (await fetch(`http://${f.addresses.peer}${linkPath}`)).status,
     devices: (await f.client.request({ command: 'devices' })).devices.length,
   }
 }

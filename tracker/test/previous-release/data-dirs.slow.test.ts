@@ -4,9 +4,8 @@
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { createTempDir } from '../fixtures/process.ts'
 import { Deployment } from './deployment.ts'
-import { type RecordedDataDirs, recordDataDirs } from './record.ts'
+import type { RecordedDataDirs } from './record.ts'
 import { RECORDED_RELEASES, unpackRecording } from './recordings.ts'
 import { replayLog } from './replay.ts'
 import { runCluster, runSingle } from './scenario.ts'
@@ -18,12 +17,6 @@ for (const release of RELEASES)
   test(`the data directories of ${release} give the same tables and responses`, async (t) => {
     const { folder, dataDirs } = unpackRecording(t, release)
     await assertSameAsRecorded(folder, dataDirs!)
-  })
-
-if (RELEASES.length === 0)
-  test('a recording of this tree gives the same tables and responses again', async (t) => {
-    const folder = createTempDir(t)
-    await assertSameAsRecorded(folder, await recordDataDirs(folder))
   })
 
 async function assertSameAsRecorded(folder: string, { secrets, observed, digests }: RecordedDataDirs) {

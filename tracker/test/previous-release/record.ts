@@ -52,7 +52,7 @@ async function recordBackup(folder: string, tree: Tree, kind: 'standalone' | 'sh
  * Fills the data directories of a standalone tracker and of two shards, each with a snapshot and later log
  * entries. Returns their secrets, and the tables and responses that this tree produces from them.
  */
-export async function recordDataDirs(folder: string) {
+async function recordDataDirs(folder: string) {
   const fill = async () => {
     await using d = await Deployment.open(folder)
     return { single: await fillSingle(d), cluster: await fillCluster(d) }
