@@ -18,6 +18,8 @@ export type VerifiedToken = { readonly caller: Caller; readonly tokenDigest: Uin
 
 /** Reserved name of the tokens derived from the network key. */
 export const ROOT_TOKEN_NAME = 'root'
+/** Prefix of issued tokens. It lets people and secret scanners recognize a leaked one. */
+export const TOKEN_PREFIX = 'skep_'
 
 /** Returns a token's SHA-256 hash. */
 export function tokenDigestOf(token: string): Uint8Array {
@@ -31,7 +33,7 @@ export function includesDigest(digest: Uint8Array, digests: readonly Uint8Array[
 
 export class TokenAuthenticator {
   private rootTokenDigests: readonly Uint8Array[] = []
-  private findStoredToken: (digest: Uint8Array) => StoredToken | null = () => null
+  private findStoredToken: ((digest: Uint8Array) => StoredToken | null) | null = null
   private readonly nowMs: () => number
 
   /** `nowMs` returns the Unix time used for expiry. */
@@ -56,13 +58,18 @@ export class TokenAuthenticator {
     return caller === null ? null : { caller, tokenDigest }
   }
 
+  /** True if `token` looks like an issued token, and the replica has not read those yet. */
+  cannotCheckYet(token: string): boolean {
+    return this.findStoredToken === null && token.startsWith(TOKEN_PREFIX)
+  }
+
   /** True if a previously presented token is still valid with the same role. */
   isStillValid({ caller, tokenDigest }: VerifiedToken): boolean {
     return this.findCaller(tokenDigest)?.role === caller.role
   }
 
   private findCaller(digest: Uint8Array): Caller | null {
-    const stored = this.findStoredToken(digest)
+    const stored = this.findStoredToken?.(digest) ?? null
     if (includesDigest(digest, this.rootTokenDigests)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
     if (stored === null || (stored.expirySeconds !== 0 && stored.expirySeconds * 1000 <= this.nowMs()))
       return null

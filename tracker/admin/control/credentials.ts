@@ -26,7 +26,13 @@ import {
   readSigningKeys,
 } from '../../swarm/credentials/credentials.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
-import { includesDigest, ROOT_TOKEN_NAME, type StoredToken, tokenDigestOf } from '../auth/tokens.ts'
+import {
+  includesDigest,
+  ROOT_TOKEN_NAME,
+  type StoredToken,
+  TOKEN_PREFIX,
+  tokenDigestOf,
+} from '../auth/tokens.ts'
 import { type ImportBatch, type ImportProgress, importPasskeyBatch } from './passkey-import.ts'
 import type { AdminChangeFailure, AdminChangeResult, TableEditor } from './table-editor.ts'
 
@@ -50,8 +56,6 @@ const MAX_TOKENS = 256
  * serialize.
  */
 const MAX_PAGE_SIZE = 1000
-/** Prefix that lets people and secret scanners recognize a leaked token. */
-const TOKEN_PREFIX = 'skep_'
 
 export class CredentialManager {
   private readonly editor: TableEditor

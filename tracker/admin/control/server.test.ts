@@ -126,6 +126,17 @@ test('invalid tokens are counted and rate-limited, while a valid token from the 
   assert.match(server.warnings().join(), /^127\.0\.0\.1 sent more than 20 invalid tokens to the control API/)
 })
 
+test('a starting replica does not call an issued token invalid before it has read the tokens', async (t) => {
+  const { port, tokens, server } = await startControlApi(t)
+  const { status, text } = await postStatusRequest(port, 'skep_issued')
+  assert.equal(status, 503)
+  assert.match(text, /has not read the cluster's tokens yet/)
+  assert.equal(server.counters.wrongTokens, 0)
+  assert.equal((await postStatusRequest(port, 'of-another-network-key')).status, 401)
+  tokens.setStoredTokenLookup(() => null)
+  assert.equal((await postStatusRequest(port, 'skep_issued')).status, 401)
+})
+
 test('a large request with an invalid token gets a response, not a connection reset', async (t) => {
   const { port } = await startControlApi(t)
   const { status, text } = await postStatusRequest(port, 'wrong', `{"x":"${'y'.repeat(4 * 1024 * 1024)}"}`)

@@ -26,7 +26,7 @@ import { openFileShares } from '../../threads/open-files.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
-import { type AuthRejection, authenticate } from '../auth/guard.ts'
+import { type AuthRejection, authenticate, parseBearerToken } from '../auth/guard.ts'
 import { InvalidTokenLimiter } from '../auth/invalid-tokens.ts'
 import { METHOD_ACCESS_RULES, slotOwnerOf } from '../auth/roles.ts'
 import type { TokenAuthenticator, VerifiedToken } from '../auth/tokens.ts'
@@ -76,7 +76,7 @@ export type ControlServerOptions = {
    * Validates bearer tokens. It is called for every request, because tokens can be revoked and keys rotated
    * at runtime.
    */
-  readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'isStillValid'>
+  readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'cannotCheckYet' | 'isStillValid'>
   /** Called with each audit record. */
   readonly onAuditRecord: (audited: AuditRecord) => void
   /** Allowed host names, in addition to the machine's own and those of the certificate. */
@@ -349,7 +349,13 @@ export class ControlServer {
       [...this.allowedHostNames, ...dnsNamesOf(this.options.tls?.certificate.value)],
       isPublic,
     )
-    if (result.kind === 'refused') return this.authFailureResponse(connection, result)
+    if (result.kind === 'refused') {
+      if (!result.isInvalidToken || !this.options.tokens.cannotCheckYet(parseBearerToken(authorization)!))
+        return this.authFailureResponse(connection, result)
+      const message =
+        "the replica has not read the cluster's tokens yet; try again when it has started, or use the network key"
+      return { status: 503, body: { code: 'unavailable', message } }
+    }
     if (result.kind === 'public') {
       const { ok, reason } = this.options.checkLiveness()
       return { status: ok ? 200 : 503, body: { status: ok ? 'ok' : reason } }
