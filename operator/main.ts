@@ -271,7 +271,7 @@ async function reconcile({ context, lists, metrics, log }: Operator, key: string
   if (kind === 'TorrentPolicy') return reconcilePolicy(context, lists, namespace, name)
   if (kind === 'TrackerBackup') return reconcileBackup(context, namespace, name)
   const cluster = `${namespace}/${name}`
-  // What fails here is tried again at the next reconcile, and must not delay that.
+  // A failed side task is only logged, and the next reconcile retries it. A throw would delay that one.
   const report = (error: unknown): void => context.onError(key, error)
   await releaseReplicasField(context, namespace, name).catch(report)
   const outcome = await reconcileCluster(context, namespace, name)

@@ -88,7 +88,7 @@ export async function shareCommand(args: string[]): Promise<number> {
   })
 }
 
-/** The link port of a running agent is taken, so its variables for links do not apply. */
+/** Reads only the flags. Environment variables would name the link port that a running agent has taken. */
 function linkOptionsOf(command: Command): AgentOptions {
   const { linkUrl, linkHost, linkPort, trustedProxies } = resolveConfig(
     command,
@@ -99,8 +99,8 @@ function linkOptionsOf(command: Command): AgentOptions {
 }
 
 /**
- * Returns the given trackers, or else those of the running Skep, whose addresses a VPN or proxy must hide.
- * Unless `isPublic`, the running Skep is not used, because its tracker can list the info-hash.
+ * Returns the given trackers, or else those of the running Skep. The running Skep is used only if `isPublic`,
+ * because its tracker can list the info-hash, and never with a VPN or proxy, which must hide its addresses.
  */
 function trackersOf(
   { trackers = [], bindInterface, proxy, linkPort }: AgentOptions,

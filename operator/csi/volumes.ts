@@ -66,7 +66,7 @@ export function createVolume(volume: string, versionDir: string): void {
 /** Mounts a volume, unless it is mounted already. */
 export function mountVolume(volume: string, target: string): void {
   if (!existsSync(target)) mkdirSync(target)
-  // No volume is empty.
+  // Every volume has a file, so an empty target is not mounted.
   if (readdirSync(target).length === 0) mountReadOnly(volume, target)
 }
 
@@ -79,7 +79,7 @@ export function deleteVolume(volume: string, target: string): void {
   removeTree(INCOMPLETE_DIR)
 }
 
-/** Deletes the volumes of pods that the kubelet has removed without a call, as it can after a reboot. */
+/** Deletes the volumes of pods that the kubelet has removed without notice, as it can after a reboot. */
 export function deleteOrphanedVolumes(podsDir: string): void {
   const podUids = new Set(readdirSync(podsDir))
   for (const volume of readdirSync('.')) if (!podUids.has(volume.split('_')[0]!)) removeTree(volume)

@@ -9,7 +9,7 @@ export type AutoscalingSpec = NonNullable<SpecWithDefaults['autoscaling']>
 const SATURATED_UTILIZATION = 0.9
 /** Below this, the serving threads are not why a replica drops requests. */
 const BUSY_UTILIZATION = 0.5
-/** The same share gives a replica a fault. */
+/** The share of dropped requests above which a replica reports a fault (tracker/server/stats/results.ts). */
 const MAX_DROPPED_SHARE = 0.01
 /** A saturated replica cannot tell how much more it is asked for, so assume twice its capacity. */
 const ASSUMED_SATURATED_LOAD = 2

@@ -1,4 +1,7 @@
-// Blocking writes to the state database. The writer keeps the database usable on a full disk.
+// Blocking writes to the state database. The writer keeps the database usable on a full disk, with two files:
+//
+//   state.db.reserve   filler that holds disk space, and shrinks when a removal needs that space
+//   state.db.spare     a second name of SQLite's write-ahead log, so that opening needs no new file
 
 import { randomBytes } from 'node:crypto'
 import {
@@ -36,7 +39,7 @@ import {
   Table,
 } from './table.ts'
 
-/** A checkpoint starts at half this size of the log, so the reserve has room for all pages that it adds. */
+/** SQLite checkpoints when its log has half this size, so the reserve covers all pages that this adds. */
 const MAX_RESERVE_BYTES = 4 * 1024 * 1024
 const RESERVE_STEP_BYTES = 256 * 1024
 const COMMITS_PER_RESERVE_CHECK = 16

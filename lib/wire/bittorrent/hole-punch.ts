@@ -13,12 +13,12 @@ export type HolePunchMessage = Peer & {
   readonly errorCode: number
 }
 
-/** Encodes a message. `number` is the receiver's message ID for `ut_holepunch`. */
-export function encodeHolePunch(number: number, message: HolePunchMessage): Uint8Array {
+/** Encodes a message. `messageId` is the receiver's message ID for `ut_holepunch`. */
+export function encodeHolePunch(messageId: number, message: HolePunchMessage): Uint8Array {
   const isIPv6 = message.address.includes(':')
   const endpoint = encodePeers([message], isIPv6 ? 6 : 4)
   return Uint8Array.of(
-    number,
+    messageId,
     KINDS.indexOf(message.kind),
     Number(isIPv6),
     ...endpoint,

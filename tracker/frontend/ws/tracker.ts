@@ -52,7 +52,7 @@ import { type OutdatedPeer, PeerUpkeep } from './upkeep.ts'
 
 /** Number of peers that are selected in addition to one per WebRTC offer, because some may be unreachable. */
 const SPARE_OFFER_RECIPIENTS = 4
-/** Up to this many browsers, a swarm may need each of them as a recipient from the moment that it joins. */
+/** A join of a swarm this small waits for its commit, because the next browser may need it for an offer. */
 const SMALL_SWARM_SIZE = 8
 
 export type WebTrackerOptions = Omit<PipelineOptions, 'commitQueue' | 'peerRefreshRing'> & {

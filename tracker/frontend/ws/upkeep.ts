@@ -60,7 +60,7 @@ export class PeerUpkeep {
     this.options = options
   }
 
-  /** Has a peer stored as the registry will then have it, or removed if it is no longer there. */
+  /** Schedules a change that copies the peer from the registry to the table, or removes it if it is gone. */
   markOutdated({ infoHashAndPeerId, lastAnnouncingClient, announcedState }: OutdatedPeer): void {
     if (lastAnnouncingClient === undefined || announcedState === undefined) {
       if (!this.outdatedPeers.has(infoHashAndPeerId))
@@ -86,7 +86,7 @@ export class PeerUpkeep {
     registry.dueChecks.add(peer, dueMs)
   }
 
-  /** The table would expire a peer after four times as long. */
+  /** Half of `--interval-max`. The table would expire a peer after four times as long. */
   private get refreshAfterMs(): number {
     return this.options.store.control.intervalMaxSeconds * 500
   }

@@ -96,6 +96,7 @@ export class SwarmPeersReader extends SwarmRowReader {
       this.identityTags[this.copiedPeerCount] = family.identityTagOf(unit)
       const details = this.copiedPeerCount * PEER_DETAIL_WORDS
       family.copyDetails(unit, this.peerIdKeyAndTotals, details)
+      // A seeder's `left` is 0, but the table may keep a mark there.
       if (i >= leechers) this.peerIdKeyAndTotals[details + UNCOUNTED_MARK_OFFSET] = 0
     }
   }
@@ -111,6 +112,7 @@ export class SwarmPeersReader extends SwarmRowReader {
       const first = this.webPeerIdPrefixes[i]!
       const details = this.peerIdKeyAndTotals.slice(i * PEER_DETAIL_WORDS, (i + 1) * PEER_DETAIL_WORDS)
       const passkeyName = this.passkeyNameOf(details, kind === 'web' ? null : this.identityTags[i]!)
+      // These words of a browser hold internal values instead of its `left` and `key`.
       if (kind === 'web') details[passkeyDetailOffset(true)] = details[BROWSER_DETAIL_OFFSET] = 0
       return {
         kind,
