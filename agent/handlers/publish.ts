@@ -1,6 +1,7 @@
 // Publishes a file or directory: creates its torrent, seeds it in place, and reports who can download it.
 
 import { randomUUID } from 'node:crypto'
+import { networkInterfaces } from 'node:os'
 import type { PublishReport, PublishResult } from '@skep/wire/agent/control.ts'
 import type { ReachabilityState } from '@skep/wire/agent/reachability.ts'
 import { publicUrl, skepPasskeyOf } from '@skep/wire/tracker/announce-url.ts'
@@ -136,7 +137,10 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
         ? 'link-address'
         : audienceOf({
             hosts: [...addresses, ...trackerUrls.flatMap((url) => hostPortOf(url)?.host ?? [])],
-            hasDiscovery: (dht || (context.lsd !== null && !isUnlisted)) && addresses[0] !== '127.0.0.1',
+            hasDiscovery: dht || (context.lsd !== null && !isUnlisted),
+            hasNetwork: Object.values(networkInterfaces()).some((all) =>
+              all!.some(({ internal }) => !internal),
+            ),
             dht,
             reachability: reachability.state,
           }),
@@ -158,8 +162,10 @@ function hasUploadAt({ record, fileManager }: TorrentHandle, path: string): bool
 type PeerSources = {
   readonly hosts: readonly string[]
   readonly dht: boolean
-  /** True if the DHT or local discovery announces the torrent, on another interface than loopback. */
+  /** True if the DHT or local discovery announces the torrent. */
   readonly hasDiscovery: boolean
+  /** True if the machine has an address on another interface than loopback. */
+  readonly hasNetwork: boolean
   readonly reachability: ReachabilityState
 }
 
@@ -168,10 +174,11 @@ export function audienceOf({
   hosts,
   dht,
   hasDiscovery,
+  hasNetwork,
   reachability,
 }: PeerSources): PublishReport['audience'] {
   const scopes = hosts.map(scopeOfHost)
   if ((dht || scopes.includes('global')) && OPEN_TO_THE_INTERNET.includes(reachability)) return 'everyone'
   const isFindable = hasDiscovery || scopes.some((scope) => scope !== 'loopback')
-  return isFindable && reachability !== 'loopback' ? 'network' : 'machine'
+  return isFindable && hasNetwork && reachability !== 'loopback' ? 'network' : 'machine'
 }
