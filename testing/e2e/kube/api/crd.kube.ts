@@ -108,7 +108,23 @@ describe('a real API server', async () => {
   })
 
   test('the chart rejects an upgrade of a cluster of release 0.8.0', async () => {
-    await server.kubectl(['create', 'configmap', 'old-config', '--from-literal=cluster-id=a'])
+    // A failed `helm rollback` brings back the old operator, which rewrites the ConfigMap of a new cluster.
+    for (const [name, version] of Object.entries({
+      old: '0.8.0',
+      unreported: undefined,
+      rewritten: '0.9.0-rc.1',
+    })) {
+      await server.kubectl(['create', 'configmap', `${name}-config`, '--from-literal=cluster-id=a'])
+      const cluster = {
+        apiVersion: 'skep.dev/v1alpha1',
+        kind: 'TrackerCluster',
+        metadata: { name },
+        spec: {},
+      }
+      await server.kubectl(['create', '-f', '-'], JSON.stringify(cluster))
+      const status = JSON.stringify({ status: { version } })
+      await server.kubectl(['patch', 'tc', name, '--subresource=status', '--type=merge', '-p', status])
+    }
     const keys = ['--from-literal=cluster-id=b', '--from-literal=min-cluster-version=10']
     await server.kubectl(['create', 'configmap', 'new-config', ...keys])
     for (const helm of [server.tools.helm3, server.tools.helm4]) {
@@ -125,9 +141,12 @@ describe('a real API server', async () => {
           '--set',
           `image.repository=registry.example/skep,cluster.name=${name}`,
         ])
-      const current = await upgrade('new')
-      assert.equal(current.code, 0, current.err)
-      assert.match((await upgrade('old')).err, /0\.8\.0.*withCredentials.*upgrades\.md/)
+      for (const name of ['new', 'rewritten']) {
+        const current = await upgrade(name)
+        assert.equal(current.code, 0, current.err)
+      }
+      for (const name of ['old', 'unreported'])
+        assert.match((await upgrade(name)).err, /0\.8\.0.*withCredentials.*upgrades\.md/)
     }
   })
 
