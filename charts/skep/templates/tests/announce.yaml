@@ -14,7 +14,8 @@ metadata:
   {{- $annotations := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
   {{- include "skep.metadata" (dict "root" . "own" (include "skep.testLabels" .) "annotations" $annotations) | nindent 2 }}
 spec:
-  restartPolicy: Never
+  # The check fails at once while a Service does not exist or has no ready replica, as right after an install.
+  restartPolicy: OnFailure
   {{- include "skep.smallPod" . | nindent 2 }}
   automountServiceAccountToken: false
   activeDeadlineSeconds: {{ add (int $timeout) 120 }}
