@@ -334,7 +334,7 @@ dashboard:
   annotations: {}
 
 tests:
-  # -- Seconds that `helm test` waits for each announce URL to respond.
+  # -- Seconds that `helm test` waits for the announce URLs to work.
   timeoutSeconds: 120
   k6:
     # -- Also run a k6 load test in `helm test` (docs/performance/k6.md).

@@ -7,12 +7,17 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { type Misbehavior, openTracker } from '@skep/load/generator/fixtures/reference-tracker.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
+import { spawnProgram } from '@skep/testing/harness/processes.ts'
+import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { type Stats, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { announceTo } from './command.ts'
 
-test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its peers', async (t) => {
+test('waits for Skep to start, succeeds over UDP and HTTP on IPv4 and IPv6, and removes its peers', async (t) => {
   const [udpPort, httpPort] = (await freePorts(2)) as [number, number]
   const folder = mkdtempSync(join(tmpdir(), 'skep-announce-'))
+  const early = spawnProgram(skepCommand(['announce', '--wait=60', `udp://127.0.0.1:${udpPort}`]))
+  t.after(() => early.child.kill())
+  assert.match(await early.nextLine(), /fails: the port is closed/)
   const tracker = startTracker({
     dataDir: join(folder, 'data'),
     log: join(folder, 'log'),
@@ -26,6 +31,7 @@ test('succeeds against Skep over UDP and HTTP on IPv4 and IPv6, and removes its 
     rmSync(folder, { recursive: true, force: true })
   })
   await waitForTrackerReady(tracker)
+  assert.equal((await early.ended).code, 0, early.text())
   const urls = ['127.0.0.1', '[::1]'].flatMap((host) => [
     `udp://${host}:${udpPort}`,
     `http://${host}:${httpPort}/announce`,

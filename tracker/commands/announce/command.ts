@@ -4,6 +4,7 @@
 
 import { randomBytes, randomInt } from 'node:crypto'
 import { lookup } from 'node:dns/promises'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { InvalidArgumentError, newCommand, UsageError } from '@skep/runtime/command.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { formatCount, formatRounded } from '@skep/wire/format.ts'
@@ -20,6 +21,8 @@ const MAX_URLS = 16
 const MAX_TIMEOUT_SECONDS = 600
 /** Retry delay. A replica may learn of a peer shortly after another replica has acknowledged it. */
 const RETRY_DELAY_MS = 100
+/** Delay between the checks of --wait. */
+const WAIT_DELAY_MS = 1000
 /** Timeout for `stopped` announces. If one is lost, the tracker expires the peer later. */
 const STOP_TIMEOUT_MS = 1000
 const PEER_MISSING_MESSAGE = 'the tracker responds, but does not return the peer that was announced before'
@@ -52,9 +55,14 @@ export async function announceCommand(args: string[]): Promise<number> {
       'Announce URL: udp://host:port, http://host:port/announce or https://host/announce.',
     )
     .option('--timeout <seconds>', 'Time allowed for each URL to pass the check.', parseTimeout, 15)
+    .option(
+      '--wait <seconds>',
+      'Repeat a failed check for this long, as while the tracker starts.',
+      parseTimeout,
+    )
     .option('--json', 'Print JSON instead of text.')
     .parse(args, { from: 'user' })
-  const { timeout, json } = command.opts<{ timeout: number; json?: true }>()
+  const { timeout, wait = 0, json } = command.opts<{ timeout: number; wait?: number; json?: true }>()
   const urls = command.args
   const usageError =
     urls.length > MAX_URLS
@@ -62,7 +70,13 @@ export async function announceCommand(args: string[]): Promise<number> {
       : urls.map(validateUrl).find((f) => f !== '')
   if (usageError) throw new UsageError(usageError)
   const print = (line: string): void => void (json || process.stdout.write(`${line}\n`))
-  const outcome = await announceTo(urls, timeout * 1000, Number.POSITIVE_INFINITY, print)
+  const check = () => announceTo(urls, timeout * 1000, Number.POSITIVE_INFINITY, print)
+  const waitEndMs = performance.now() + wait * 1000
+  let outcome = await check()
+  while (outcome.kind === 'failed' && performance.now() < waitEndMs) {
+    await sleep(WAIT_DELAY_MS)
+    outcome = await check()
+  }
   if (json) process.stdout.write(`${JSON.stringify(outcome)}\n`)
   return outcome.kind === 'responded' ? OK : FAILURE
 }
@@ -143,7 +157,7 @@ async function announceUntilPeerSeen(
       return { url, ms: performance.now() - from, intervalSeconds, seeders, leechers }
     }
     if (performance.now() >= end || attempt + 1 >= maxAttempts) return { url, reason: PEER_MISSING_MESSAGE }
-    await new Promise((resolve) => setTimeout(resolve, RETRY_DELAY_MS))
+    await sleep(RETRY_DELAY_MS)
   }
 }
 

@@ -14,8 +14,7 @@ metadata:
   {{- $annotations := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
   {{- include "skep.metadata" (dict "root" . "own" (include "skep.testLabels" .) "annotations" $annotations) | nindent 2 }}
 spec:
-  # The check fails at once while a Service does not exist or has no ready replica, as right after an install.
-  restartPolicy: OnFailure
+  restartPolicy: Never
   {{- include "skep.smallPod" . | nindent 2 }}
   automountServiceAccountToken: false
   activeDeadlineSeconds: {{ add (int $timeout) 120 }}
@@ -24,7 +23,8 @@ spec:
       image: {{ include "skep.image" . | quote }}
       args:
         - announce
-        - --timeout={{ $timeout }}
+        # Right after an install, a Service may not exist yet, or have no ready replica.
+        - --wait={{ $timeout }}
         - udp://{{ $cluster }}-udp.{{ .Release.Namespace }}:{{ $services.udp.port | default 6969 }}
         {{- if and (not (include "skep.udpOnly" .)) (or (not $https) $caSecret) }}
         - {{ ternary "https" "http" (ne $https "") }}://{{ $cluster }}-http.{{ .Release.Namespace }}:{{ $services.http.port | default 8168 }}/announce

@@ -224,13 +224,6 @@ describe('Helm chart', () => {
     )
   })
 
-  test('helm test repeats its check, because the Services may not exist yet after an install', async () => {
-    assert.equal(
-      valueAtPath(findOnlyManifest(await renderManifests(), 'Pod'), 'spec.restartPolicy'),
-      'OnFailure',
-    )
-  })
-
   test('certificates come from the operator or cert-manager, and the chart renders no Secret', async () => {
     const spec = async (values: Record<string, string | boolean>): Promise<unknown> =>
       valueAtPath(findOnlyManifest(await renderManifests(...toSetFlags(values)), 'TrackerCluster'), 'spec')
