@@ -1,11 +1,15 @@
-// Restores the backups of a private site (site.ts) that earlier releases saved.
+// Restores the backups (site.ts) and opens the data directories (scenario.ts) that earlier releases wrote.
+// The results must equal those of that release. The tests share a file, because they need the same ports.
 
 import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { createTempDir } from '../fixtures/process.ts'
 import { Deployment } from './deployment.ts'
+import type { RecordedDataDirs } from './record.ts'
 import { RECORDED_RELEASES, unpackRecording } from './recordings.ts'
+import { replayLog } from './replay.ts'
+import { runCluster, runSingle } from './scenario.ts'
 import { FILM_TOTALS, observeRestore } from './site.ts'
 
 for (const release of RECORDED_RELEASES)
@@ -24,3 +28,27 @@ for (const release of RECORDED_RELEASES)
       // The client has repeated its totals, and then uploaded 3 more bytes.
       assert.equal(totalsOf(observed.continued).get('issued'), `${FILM_TOTALS.up + 3} ${FILM_TOTALS.down}`)
     })
+
+/** Only the backups of 0.8.0 are supported. */
+const RELEASES_WITH_DATA_DIRS = RECORDED_RELEASES.filter((release) => release !== '0.8.0')
+
+for (const release of RELEASES_WITH_DATA_DIRS)
+  test(`the data directories of ${release} give the same tables and responses`, async (t) => {
+    const { folder, dataDirs } = unpackRecording(t, release)
+    await assertSameAsRecorded(folder, dataDirs!)
+  })
+
+async function assertSameAsRecorded(folder: string, { secrets, observed, digests }: RecordedDataDirs) {
+  for (const [name, expected] of Object.entries(digests)) {
+    const found = await replayLog(join(folder, name))
+    for (const [i, line] of expected.entries())
+      assert.equal(
+        found[i],
+        line,
+        `the table of ${name} differs at ${line}: a changed rule needs a new cluster version`,
+      )
+  }
+  await using d = await Deployment.open(folder)
+  assert.deepEqual(await runSingle(d, secrets.single), observed.single)
+  assert.deepEqual(await runCluster(d, secrets.cluster), observed.cluster)
+}
