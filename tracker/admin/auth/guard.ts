@@ -2,6 +2,7 @@
 // valid token, and cross-origin or DNS rebinding requests from browsers.
 
 import { isIP } from 'node:net'
+import { INVALID_TOKEN_CAUSES } from '../../frontend/rpc/permissions.ts'
 import type { VerifiedToken } from './tokens.ts'
 
 export type AuthHeaders = {
@@ -68,11 +69,9 @@ export function authenticate(
     )
   const token = find(provided)
   return token === null
-    ? authRejection(401, 'unauthenticated', INVALID_TOKEN_MESSAGE, true)
+    ? authRejection(401, 'unauthenticated', `invalid token: ${INVALID_TOKEN_CAUSES}`, true)
     : { kind: 'authenticated', token }
 }
-
-const INVALID_TOKEN_MESSAGE = 'invalid token: it was revoked, has expired or belongs to another cluster'
 
 function authRejection(
   httpStatus: number,

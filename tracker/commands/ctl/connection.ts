@@ -20,6 +20,7 @@ import { tokenSourceOf } from '../../admin/keys/token-file.ts'
 import { otherReplicaUrls } from '../../config/known-replicas.ts'
 import type { TrackerConfig } from '../../config/options.ts'
 import type { ResolvedTrackerConfig } from '../../config/table.ts'
+import { INVALID_TOKEN_CAUSES } from '../../frontend/rpc/permissions.ts'
 
 const TOKEN_HINT =
   "Set --data-dir to the replica's data directory, --network-key-file to its key, or --token-file to a token"
@@ -103,7 +104,7 @@ export function credentialsOf(
     rejectionAdvice:
       source === null
         ? `rejected the token derived from ${keyPath}: that key belongs to another cluster. ${TOKEN_HINT}`
-        : `rejected the token: it was revoked, has expired or belongs to another cluster. The token is from ${source.sourceDescription}. An admin can create a new one with skep ctl token add NAME`,
+        : `rejected the token: ${INVALID_TOKEN_CAUSES}. The token is from ${source.sourceDescription}. An admin can create a new one with skep ctl token add NAME`,
     /** Returns the tokens, the active one first. Rejects with `CallError` if there is no network key. */
     async loadTokens(derive = deriveControlApiToken): Promise<readonly string[]> {
       if (source !== null) return [await source.read()]

@@ -12,6 +12,10 @@ import type { Settings } from '../../swarm/table/settings.ts'
 export type RpcPermission = (typeof RPC_PERMISSIONS)[number]
 export const RPC_PERMISSIONS = ['anonymous', 'read', 'write', 'invalid', 'rateLimited'] as const
 
+/** A replica checks tokens against its own copy of the state, which can be behind the leader's. */
+export const INVALID_TOKEN_CAUSES =
+  'it was revoked, has expired, belongs to another cluster, or has not reached this replica yet'
+
 const AUTH_HEADER_EXAMPLE = 'authorization: Bearer TOKEN'
 const READ_TOKEN_HINT = `${AUTH_HEADER_EXAMPLE}; skep ctl token prints a read-only token`
 
@@ -28,10 +32,7 @@ export function throwReadDenied(permission: RpcPermission): never {
 /** Throws a ConnectError if the caller presented an invalid token. */
 function assertValidToken(permission: RpcPermission): void {
   if (permission === 'invalid')
-    throw new ConnectError(
-      'invalid token: it was revoked, has expired, or belongs to another cluster',
-      Code.Unauthenticated,
-    )
+    throw new ConnectError(`invalid token: ${INVALID_TOKEN_CAUSES}`, Code.Unauthenticated)
   if (permission === 'rateLimited')
     throw new ConnectError('too many invalid tokens from your address', Code.ResourceExhausted)
 }
