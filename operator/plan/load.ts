@@ -1,6 +1,7 @@
 // Interprets the load that the replicas report: how many replicas it needs, and which part of it more
 // replicas cannot relieve. scaling.ts decides when to act on it, and capacity.ts reports it.
 
+import { MAX_FAILED_SHARE } from '@skep/wire/tracker/health.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import type { ReplicaStatusReport } from '../api/observed.ts'
 
@@ -9,8 +10,6 @@ export type AutoscalingSpec = NonNullable<SpecWithDefaults['autoscaling']>
 const SATURATED_UTILIZATION = 0.9
 /** Below this, the serving threads are not why a replica drops requests. */
 const BUSY_UTILIZATION = 0.5
-/** The share of dropped requests above which a replica reports a fault (tracker/server/stats/results.ts). */
-const MAX_DROPPED_SHARE = 0.01
 /** A saturated replica cannot tell how much more it is asked for, so assume twice its capacity. */
 const ASSUMED_SATURATED_LOAD = 2
 /** Above this, commits leave so little of a CPU limit that the serving threads only seem to be the cause. */
@@ -42,7 +41,7 @@ function isBusyWithCommits({ utilization }: ReplicaStatusReport): boolean {
 }
 
 function dropsRequests({ utilization }: ReplicaStatusReport): boolean {
-  return (utilization?.droppedShare ?? 0) > MAX_DROPPED_SHARE
+  return (utilization?.droppedShare ?? 0) > MAX_FAILED_SHARE
 }
 
 /** Returns the replicas that get more requests than they can serve, and that more replicas could relieve. */

@@ -8,6 +8,8 @@ import { formatNumber } from '../format.ts'
 import { LINK_CAUSES, type LinkCause, type LinkEnd, linkFrom, linksBetween } from './links.ts'
 
 export const SLOT_COUNT = 1024
+/** The share of failed or dropped requests above which a replica has a fault. */
+export const MAX_FAILED_SHARE = 0.01
 
 /** The fields of `ShardReplica` that matter for health. As in protobuf JSON, an absent flag is false. */
 export type ReplicaState = Partial<

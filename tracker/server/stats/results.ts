@@ -3,7 +3,7 @@
 // that are about to refuse clients.
 
 import { mapValues } from '@skep/wire/objects.ts'
-import { lacksAtMostRoom, type ReplicaFault } from '@skep/wire/tracker/health.ts'
+import { lacksAtMostRoom, MAX_FAILED_SHARE, type ReplicaFault } from '@skep/wire/tracker/health.ts'
 import { type CountsByProtocol, totalOf } from '../../announce/counts.ts'
 import type { OutcomeName } from '../../announce/outcomes.ts'
 import type { UdpCounter } from '../../frontend/udp/socket/counters.ts'
@@ -16,8 +16,6 @@ import { AccountingRoom } from './accounting-room.ts'
 const WINDOW_UPDATES = 10
 /** Number of updates for which a warning lasts. Its clients may not announce again for an hour. */
 const WARNING_UPDATES = 3600
-/** The share of failed requests above which a replica has a fault. */
-const MAX_FAILED_SHARE = 0.01
 /**
  * The time that a commit may take before the replica is stalled. A flood cannot cause that: it delays a
  * change in its queue, but at most for the request timeout, which is added to this.
