@@ -11,9 +11,9 @@ const MAX_SEEDS_TO_FIND_BUG = 100
 /** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
 const FIRST_SEEDS: Partial<Record<InjectedBug, number>> = {
   'follower-needs-no-lease': 67,
-  'records-copy-address': 48,
+  'records-copy-address': 62,
   'heartbeats-await-disk': 29,
-  'trusts-any-leader': 18,
+  'trusts-any-leader': 28,
   'breaks-lease-promise': 22,
   'serves-expired-requests': 17,
   'resends-expired-changes': 9,
