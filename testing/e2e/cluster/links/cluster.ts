@@ -13,8 +13,10 @@ import {
 } from '@skep/testing/harness/cluster/replicas.ts'
 import type { LinkFault } from '@skep/testing/harness/forwarder/link.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
+import { toFlags } from '@skep/testing/harness/processes.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
 import { assertNoFaults } from '@skep/testing/harness/scenarios.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { print } from '@skep/testing/harness/suite.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Links } from './network.ts'
@@ -83,6 +85,7 @@ export class Cluster {
       violations.push((error as Error).message)
     }
     clearInterval(this.joinTimer)
+    if (violations.length > 0) await this.printEvents()
     for (const { client } of clients) client.close()
     await replicas.killAll().catch((error: Error) => violations.push(error.message))
     await this.links.stop()
@@ -159,6 +162,20 @@ export class Cluster {
     this.violations.push(
       `${what} for ${formatSeconds(durationMs)}, but the bound is ${formatSeconds(boundMs)}`,
     )
+  }
+
+  /** Prints each replica's events, which explain its elections. Its log does not have them. */
+  private async printEvents(): Promise<void> {
+    const { replicas, options } = this
+    for (const { name, address, controlPort } of replicas.all) {
+      const flags = toFlags({
+        'control-host': address,
+        'control-port': controlPort,
+        'network-key-file': replicas.keyFile,
+      })
+      const events = await runSkep(['ctl', 'events', ...flags]).catch((error: Error) => error.message)
+      print(`${options.name}: events of ${name}\n${events}`)
+    }
   }
 
   private async start(): Promise<void> {
