@@ -20,6 +20,8 @@ const USAGE_TEXT = `npm run sim -- operator [--seeds 1000] [--from 1] [--fault-s
 --torrents           simulate a Torrent on nodes that die, join and fill up, instead of a TrackerCluster
 `
 
+const SEEDS_PER_PROGRESS_LINE = 50
+
 async function main(): Promise<number> {
   const { values } = parseArgs({
     options: {
@@ -51,6 +53,7 @@ async function main(): Promise<number> {
       ...(values.trace ? { onTraceLine: print } : {}),
     })
     all.push(outcome)
+    if (all.length % SEEDS_PER_PROGRESS_LINE === 0) print(`${all.length} of ${seeds} seeds`)
     if (outcome.invariantViolation !== null)
       print(
         `FAILED  seed ${seed}: ${outcome.invariantViolation}\n        npm run sim -- operator --seeds 1 --from ${seed} --fault-seconds ${faultPhaseSeconds} --trace`,
