@@ -33,7 +33,7 @@ errors_in() {
     grep -aE '^\s*(✖|✘|not ok|FOUND|FAILED|error)|Error:|[1-9][0-9]* failed' "$1" | tail -n 12
 }
 
-# The limit only ends a stage that hangs. It leaves room for a shared machine, which can run at half its speed.
+# The limit is meant to end a stage that hangs, so it leaves room for a slow machine.
 run_stage() {
   local name=$1 command=${default_command[$1]} limit=45m started=$SECONDS result=ok
   if [[ $tier == full || -z $command ]]; then command=${full_command[$name]} limit=240m; fi
