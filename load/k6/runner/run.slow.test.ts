@@ -5,6 +5,8 @@ import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { createServer, type ServerResponse } from 'node:http'
+import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
@@ -28,6 +30,21 @@ function createTempFolder(t: TestContext): string {
   return folder
 }
 
+/** Runs a scenario for 5 s as `npm run k6` does, requires its thresholds to hold, and returns k6's metrics. */
+async function passScenario(scenario: string, target: string, rate: number, reportFolder: string) {
+  const args = ['--target', target, '--rate', String(rate), '--duration', '5s', '--report', reportFolder]
+  const child = spawn(
+    process.execPath,
+    // A very high p99 threshold, so that the test does not depend on timing.
+    [join(import.meta.dirname, 'run.ts'), scenario, ...args, '--p99', '60000'],
+    { stdio: 'ignore', timeout: TIMEOUT_MS },
+  )
+  const [code] = await once(child, 'exit')
+  const summary = readFileSync(join(reportFolder, `${scenario}.json`), 'utf8')
+  assert.equal(code, 0, summary)
+  return JSON.parse(summary).metrics
+}
+
 test('the steady, life, sessions and http scenarios pass against a real tracker through npm run k6', {
   skip,
 }, async (t) => {
@@ -49,23 +66,26 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
     ['sessions', `udp://127.0.0.1:${udpPort}/announce`, 20],
     ['http', `http://127.0.0.1:${httpPort}/announce`, 20],
   ] as const) {
-    const args = ['--target', target, '--rate', String(rate), '--duration', '5s', '--report', folder]
-    const child = spawn(
-      process.execPath,
-      // A very high p99 threshold, so that the test does not depend on timing.
-      [join(import.meta.dirname, 'run.ts'), scenario, ...args, '--p99', '60000'],
-      { stdio: 'ignore', timeout: TIMEOUT_MS },
-    )
-    const [code] = await once(child, 'exit')
-    const summary = readFileSync(join(folder, `${scenario}.json`), 'utf8')
-    assert.equal(code, 0, summary)
-    const { metrics } = JSON.parse(summary)
+    const metrics = await passScenario(scenario, target, rate, folder)
     const requests = scenario === 'http' ? metrics.http_reqs : metrics.tracker_answered
     assert.ok(requests.count >= rate * 4, `${scenario} sent ${requests.count} requests`)
     assert.match(readFileSync(join(folder, `${scenario}.html`), 'utf8'), /<html/)
     const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as { peers: number }
     assert.equal(stats.peers, 0, `${scenario} leaves no peer behind`)
   }
+})
+
+test('the http scenario keeps its rate while a tracker delays its responses', { skip }, async (t) => {
+  const delayed: ServerResponse[] = []
+  let requestCount = 0
+  const tracker = createServer((_, response) => {
+    delayed.push(response)
+    if (++requestCount >= 200) for (const each of delayed.splice(0)) each.end('d8:intervali60ee')
+  })
+  await once(tracker.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => tracker.close())
+  const target = `http://127.0.0.1:${(tracker.address() as AddressInfo).port}/announce`
+  await passScenario('http', target, 50, createTempFolder(t))
 })
 
 /** Runs a scenario and returns k6's exit code and output. `meanwhile` is called after the first responses. */

@@ -45,7 +45,23 @@ export function thresholds(more: Thresholds = {}): Thresholds {
 export const BATCHES_PER_SECOND = 10
 export const SPREAD_MILLISECONDS = 1000 / BATCHES_PER_SECOND
 
-/** Returns an open-loop scenario that calls `run` `rate` times per second, however long each call takes. */
+/** The time for which a client that has its own connection waits for the response. */
+export const CLIENT_TIMEOUT_SECONDS = 10
+/** Each virtual user (VU) takes about 140 kB. */
+const MAX_VUS = 2000
+
+/**
+ * Returns an open-loop scenario for clients that have their own connections. Up to `MAX_VUS`, all can wait
+ * until their timeout, so a slow tracker does not reduce the load.
+ */
+export function clientArrivals(rate: number) {
+  return { ...arrivals(rate), preAllocatedVUs: Math.min(MAX_VUS, rate * (CLIENT_TIMEOUT_SECONDS + 1)) }
+}
+
+/**
+ * Returns an open-loop scenario that calls `run` `rate` times per second. k6 drops a call if all of its
+ * virtual users are busy.
+ */
 export function arrivals(rate: number) {
   return {
     executor: 'constant-arrival-rate',

@@ -6,16 +6,17 @@
 import { check } from 'k6'
 import execution from 'k6/execution'
 import http from 'k6/http'
-import { arrivals, IN_TIME, P99, rateOr, SECONDS, targetOr } from '../settings.ts'
+import { CLIENT_TIMEOUT_SECONDS, clientArrivals, IN_TIME, P99, rateOr, SECONDS, targetOr } from '../settings.ts'
 
 const RATE = rateOr(200)
 const URL = targetOr('http://127.0.0.1:8168/announce')
+const TIMEOUT = `${CLIENT_TIMEOUT_SECONDS}s`
 const PEERS = 10_000
 const TORRENTS = 100
 const STOPS_PER_BATCH = 200
 
 export const options = {
-  scenarios: { http: arrivals(RATE) },
+  scenarios: { http: clientArrivals(RATE) },
   batch: 50,
   batchPerHost: 50,
   teardownTimeout: '80s',
@@ -44,7 +45,7 @@ export function run(): void {
   const response = http.get(url, {
     headers: { connection: 'close' },
     tags: { name: 'announce' },
-    timeout: '10s',
+    timeout: TIMEOUT,
   })
   check(response, {
     'the response is bencoded and has an interval': ({ body }) =>
@@ -56,7 +57,7 @@ export function run(): void {
 /** Removes the simulated peers from the tracker. */
 export function teardown(): void {
   const peers = Math.min(PEERS, RATE * (SECONDS + 1))
-  const params = { tags: { name: 'cleanup' }, timeout: '10s' }
+  const params = { tags: { name: 'cleanup' }, timeout: TIMEOUT }
   for (let first = 0; first < peers; first += STOPS_PER_BATCH) {
     const urls = Array.from({ length: Math.min(STOPS_PER_BATCH, peers - first) }, (_, i) =>
       announceUrl(first + i, 'stopped'),

@@ -5,19 +5,18 @@
 
 import execution from 'k6/execution'
 import { Counter, Trend } from 'k6/metrics'
-import { arrivals, IN_TIME, P99, rateOr, targetOr } from '../settings.ts'
+import { CLIENT_TIMEOUT_SECONDS, clientArrivals, IN_TIME, P99, rateOr, targetOr } from '../settings.ts'
 import { WebSocket } from '../websockets.ts'
 
 const URL = targetOr('ws://127.0.0.1:8168/announce')
 const TORRENTS = 100
-const TIMEOUT_MILLISECONDS = 10_000
 
 const answeredCounter = new Counter('webtorrent_answered')
 const failedCounter = new Counter('webtorrent_failed')
 const durationTrend = new Trend('webtorrent_announce_duration', true)
 
 export const options = {
-  scenarios: { websocket: arrivals(rateOr(50)) },
+  scenarios: { websocket: clientArrivals(rateOr(50)) },
   thresholds: {
     ...IN_TIME,
     webtorrent_answered: ['count>0'],
@@ -30,7 +29,7 @@ export async function run(): Promise<void> {
   const page = execution.scenario.iterationInTest
   const socket = new WebSocket(URL, null, { tags: { name: 'announce' } })
   const good = await new Promise<boolean>((fulfill) => {
-    const timer = setTimeout(() => fulfill(false), TIMEOUT_MILLISECONDS)
+    const timer = setTimeout(() => fulfill(false), CLIENT_TIMEOUT_SECONDS * 1000)
     const end = (ok: boolean): void => {
       clearTimeout(timer)
       fulfill(ok)
