@@ -144,7 +144,7 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
     )
   // Keep the Ready condition True during an election: replicas stay ready for ten seconds without a leader.
   if (v.leader === null)
-    return conditionState('True', 'Electing', 'a leader election is in progress; replicas are still ready')
+    return conditionState('True', 'Electing', 'no replica responds as the leader; replicas are still ready')
   if (v.observed.sharding?.list === null)
     return conditionState(
       'Unknown',

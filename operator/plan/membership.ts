@@ -52,7 +52,7 @@ export function waitForLeader(v: PlannerView): PlannerDecision | null {
   const reached = countReachableVoters(v)
   const known = countKnownVoters(v)
   if (known === 0 || reached >= majorityOf(known))
-    return waitDecision('NoLeader', 'waiting for a leader to be elected', 1000)
+    return waitDecision('NoLeader', 'waiting for a leader to be elected or to respond', 1000)
   if (countReadyPods(v) > v.reports.size)
     return waitDecision(
       'ControlAPIUnreachable',
