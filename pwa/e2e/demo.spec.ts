@@ -132,7 +132,7 @@ test('the demo shows a partition, a freeze, a lost quorum and missing peers', as
   await press('Start r2')
   await expect(status).toContainText('r2 caught up')
 
-  // The peers of a blocked swarm are really gone, so the next measurement must miss them.
+  // The peers of a deleted swarm are really gone, so the next measurement must miss them.
   await makeLeader('r1')
   await page.getByRole('link', { name: 'Swarms' }).click()
   await page
@@ -142,11 +142,7 @@ test('the demo shows a partition, a freeze, a lost quorum and missing peers', as
   await expect(page.getByText('Skep load generator').first()).toBeVisible()
   const infoHash = Buffer.from(page.url().slice(-40), 'hex').toString('base64')
   const before = (await statsOf('r1'))!.peers
-  await scene.control('r1', 'ChangeAccess', {
-    list: 'ACCESS_LIST_DENY',
-    operation: 'ACCESS_OPERATION_ADD',
-    entries: [infoHash],
-  })
+  await scene.control('r1', 'DeleteSwarm', { infoHash })
   await expect.poll(async () => (await statsOf('r1'))!.peers).toBeLessThan(before - MAX_OTHER_PEERS)
   await page.goto(page.url().replace(/#.*/, '#/cluster/replicas'))
   await press('Kill the leader')
