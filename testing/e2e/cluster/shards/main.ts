@@ -32,6 +32,8 @@ const extraFlags = [
   '--full-scrape=on',
   '--udp-max-response-size=1472B',
   '--memory=64MiB',
+  // A browser must last through a migration without announcing. With short intervals, it would expire first.
+  '--interval-min=2m',
 ]
 const cluster = new ShardedCluster(folder, { extraFlags }).watchHealth()
 const resharding = new Resharding(cluster, options.seed, options.rate)
