@@ -201,8 +201,11 @@ class Comparison extends AdministeredRun {
     const { deployment } = this
     const isIdle = ({ routes, shard }: SimReplica): boolean =>
       routes.state().outgoing === null && !routes.hybridMove && this.phaseOf(shard.id) !== 'retiring'
+    const isServed = (infoHash: Int32Array): boolean =>
+      currentLearners(deployment).some(({ routes }) => routes.servesInfoHash(infoHash, 0))
     // No `await` may follow the last check, because a migration could begin during it.
-    while (!currentLearners(deployment).every(isIdle)) await deployment.sleep(50)
+    while (!currentLearners(deployment).every(isIdle) || !this.torrents.flat().every(isServed))
+      await deployment.sleep(50)
     deployment.trace(`${buckets} time buckets pass`)
     for (const shard of [this.single, ...deployment.shards])
       for (let ms = 0; ms < buckets * TIME_BUCKET_MS; ms += CLOCK_STEP_MS) shard.advanceTime(CLOCK_STEP_MS)

@@ -138,6 +138,7 @@ export class Accounts {
     if (!this.table.isInUse(account) || !isSelected(account.infoHash, 0)) return null
     copyExportedFields(account, exported)
     exported.idleBuckets = idleBucketsOf(this.store, account)
+    exported.notedAge = this.store.bucketsSince(account.notedBucket)
     return wordsOf(exported)
   }
 
@@ -145,12 +146,11 @@ export class Accounts {
   importAccounts(accounts: readonly ViewOf<typeof EXPORTED_ACCOUNT>[]): boolean {
     for (const exported of accounts) {
       const known = this.find(exported)
-      if (known !== null) {
-        this.ignorePeerTimes(known)
-        continue
-      }
-      const account = this.insert(exported)
+      const account = known === null ? this.insert(exported) : this.table.edit(known)
       if (account === null) return false
+      // An imported peer keeps its age too, so the sweep still notes a refresh from around the export.
+      account.notedBucket = this.store.currentTimeBucket - exported.notedAge
+      if (known !== null) continue
       copyExportedFields(exported, account)
       account.renewedBucket = this.store.currentTimeBucket - exported.idleBuckets
       const announce = this.presence.isOn ? this.peers.lastAnnounceOf(account) : null
@@ -172,7 +172,8 @@ export class Accounts {
   adoptRestoredPeers(): void {
     const { presence, peers } = this
     for (const account of this.table.recordsInUse()) {
-      this.ignorePeerTimes(account)
+      // A restored peer keeps its age and not its time, so its time bucket is later than its last announce.
+      this.table.edit(account).notedBucket = this.store.currentTimeBucket
       if (!presence.isOn && account.lastLine === null) continue
       const announce = peers.lastAnnounceOf(account)
       // A restore keeps the connected browsers.
@@ -181,11 +182,6 @@ export class Accounts {
       else presence.forget(account)
     }
     presence.requestResync()
-  }
-
-  /** An imported peer keeps its age and not its time, so its time bucket is later than its last announce. */
-  private ignorePeerTimes(account: Account): void {
-    this.table.edit(account).notedBucket = this.store.currentTimeBucket
   }
 
   private insert({ passkey, infoHash, peerIdHash }: Client) {

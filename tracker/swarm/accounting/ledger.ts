@@ -21,6 +21,7 @@ import type { InfoHashFilter } from './accounts.ts'
 import type { Announce } from './announce.ts'
 import { hasRoomForPasskey, recentCapacityOf, sweepShareOf } from './capacity.ts'
 import {
+  alignSeedingWithImportedPeer,
   beginSeeding,
   continuesSeeding,
   endSeeding,
@@ -181,6 +182,7 @@ export class SessionLedger {
       if (session === null) return false
       for (const time of ['changedAt', 'seenAt', 'startedAt'] as const)
         session[time] += store.timeSeconds - each.exportedAt
+      alignSeedingWithImportedPeer(store, session, each.exportedAt)
     }
     return true
   }

@@ -121,6 +121,20 @@ class World {
       this.apply(site, () => site.advanceSeconds(time - this.now))
     this.now = time
   }
+
+  /** Moves all slots to a new shard, whose clock then shows `clockSeconds`. */
+  moveToShard(clockSeconds: number, frozenSeconds = 0): void {
+    const source = this.site
+    const target = newSite(source.store.limits.details)
+    target.advanceSeconds(clockSeconds)
+    source.store.control.isSharded = 1
+    source.store.control.slots.fill(FROZEN_FLAG)
+    this.advanceTo(this.now + frozenSeconds)
+    for (const chunk of exportSlots(source.applier.tableWriter, () => true))
+      if (chunk !== null) importChunk(target.applier.tableWriter, chunk.kind, chunk.words)
+    this.formerShards.push(source)
+    this.site = target
+  }
 }
 
 type Fault = {
@@ -146,18 +160,8 @@ const FAULTS: Record<string, Fault> = {
     },
   },
   'a move to a shard with another clock': {
-    costSeconds: INTERVAL_SECONDS,
-    strike(world, _backup, random) {
-      const source = world.site
-      const target = newSite(source.store.limits.details)
-      target.advanceSeconds(random.between(400, 500))
-      source.store.control.isSharded = 1
-      source.store.control.slots.fill(FROZEN_FLAG)
-      for (const chunk of exportSlots(source.applier.tableWriter, () => true))
-        if (chunk !== null) importChunk(target.applier.tableWriter, chunk.kind, chunk.words)
-      world.formerShards.push(source)
-      world.site = target
-    },
+    costSeconds: BUCKET_SECONDS,
+    strike: (world, _backup, random) => world.moveToShard(random.between(400, 500)),
   },
   'a restore into the running cluster': {
     costSeconds: RESTORE_COST_SECONDS,
@@ -208,4 +212,21 @@ for (const [name, { costSeconds, strike }] of Object.entries(FAULTS))
       })
       assert.deepEqual(wrong, [], `seed ${seed}`)
     }
+  })
+
+for (const when of ['before', 'after'])
+  test(`a last refresh just ${when} a move is credited, wherever the shards' time buckets begin`, () => {
+    for (let refreshedAt = 64; refreshedAt < 64 + BUCKET_SECONDS; refreshedAt += 5)
+      for (let clockSeconds = 400; clockSeconds < 400 + BUCKET_SECONDS; clockSeconds += 5) {
+        const world = new World(newSite(true))
+        const frozenSeconds = when === 'before' ? 10 : 0
+        const move = (): void => world.moveToShard(clockSeconds, frozenSeconds)
+        const refresh = (): void => assert.equal(world.site.receive({ left: 0 }), 'refresh')
+        world.site.receive({ event: 'started', left: 0 })
+        world.advanceTo(refreshedAt)
+        for (const step of when === 'before' ? [refresh, move] : [move, refresh]) step()
+        world.advanceTo(refreshedAt + EXPIRY_SECONDS)
+        const lost = refreshedAt - (world.credited.get(1) ?? 0)
+        assert.ok(lost >= 0 && lost < 2 * BUCKET_SECONDS, `${lost} of ${refreshedAt} s were lost`)
+      }
   })

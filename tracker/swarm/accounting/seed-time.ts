@@ -124,6 +124,20 @@ export function endSeeding(store: Store, session: Session | undefined, seededUnt
   return seconds
 }
 
+/**
+ * Call for a session from another cluster, whose clock showed `exportedAt`. The client's peer keeps its age
+ * in time buckets, which may begin later here. The client must not be credited with that difference.
+ */
+export function alignSeedingWithImportedPeer(
+  { timeSeconds }: Store,
+  session: Session,
+  exportedAt: number,
+): void {
+  const bucketSeconds = TIME_BUCKET_MS / 1000
+  const delay = (exportedAt % bucketSeconds) - (timeSeconds % bucketSeconds)
+  if (session.isSeeding && delay > 0) session.seenAt = Math.min(timeSeconds, session.seenAt + delay)
+}
+
 export function seedTimeCredit(seedSeconds: number): Credit {
   return { downloaded: 0, uploaded: 0, seedSeconds, completed: false, ignoredBecause: null }
 }

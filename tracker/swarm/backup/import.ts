@@ -6,6 +6,7 @@ import { changeCredentials, removeCredential, writeCredential } from '../credent
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import type { TableWriter } from '../peers/table.ts'
+import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL } from '../records/credential.ts'
 import { toBytes } from '../records/record.ts'
@@ -115,6 +116,12 @@ function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolea
     case 'totals':
       addTotals(store, words)
       return true
+    case 'accounts': {
+      // Seed time resumes with the first refresh after the restore.
+      const accounts = EXPORTED_ACCOUNT.decodeAll(words)
+      for (const account of accounts) account.notedAge = 0
+      return table.accounting.accounts.importAccounts(accounts)
+    }
     default:
       return importChunk(table, kind as SlotChunk['kind'], words)
   }

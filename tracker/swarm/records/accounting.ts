@@ -80,7 +80,8 @@ export const EXPORTED_ACCOUNT = defineRecord({
   unusedBits: bits(17),
   isWebPeer: flag,
   resetCount: bits(8),
-  unusedWord: int32,
+  /** The number of time buckets since `notedBucket`. A restore ignores it, and 0.8.0 wrote another value. */
+  notedAge: int32,
   webKeyEnd: int32,
 })
 

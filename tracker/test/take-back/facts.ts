@@ -43,7 +43,7 @@ function factsOfChunk({ kind, words }: BackupChunk): Fact[] {
     (record): Fact[] => {
       // A revoked credential leaves its number behind.
       if (kind === 'credentials' && CREDENTIAL.over(record).kind === 'free') return []
-      if (kind === 'accounts') EXPORTED_ACCOUNT.over(record).idleBuckets = 0
+      if (kind === 'accounts') Object.assign(EXPORTED_ACCOUNT.over(record), { idleBuckets: 0, notedAge: 0 })
       if (kind === 'sessions')
         Object.assign(SESSION.over(record), { exportedAt: 0, changedAt: 0, seenAt: 0, startedAt: 0 })
       return [[kind, record.join()]]

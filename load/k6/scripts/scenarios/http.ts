@@ -6,7 +6,15 @@
 import { check } from 'k6'
 import execution from 'k6/execution'
 import http from 'k6/http'
-import { CLIENT_TIMEOUT_SECONDS, clientArrivals, IN_TIME, P99, rateOr, SECONDS, targetOr } from '../settings.ts'
+import {
+  CLIENT_TIMEOUT_SECONDS,
+  clientArrivals,
+  IN_TIME,
+  P99,
+  rateOr,
+  SECONDS,
+  targetOr,
+} from '../settings.ts'
 
 const RATE = rateOr(200)
 const URL = targetOr('http://127.0.0.1:8168/announce')
