@@ -30,7 +30,7 @@ function createTempFolder(t: TestContext): string {
   return folder
 }
 
-/** Runs a scenario for 5 s as `npm run k6` does, requires its thresholds to hold, and returns k6's metrics. */
+/** Runs a scenario for 5 s with `npm run k6`, requires its thresholds to hold, and returns its metrics. */
 async function passScenario(scenario: string, target: string, rate: number, reportFolder: string) {
   const args = ['--target', target, '--rate', String(rate), '--duration', '5s', '--report', reportFolder]
   const child = spawn(
