@@ -110,7 +110,8 @@ export async function callControl<T>(
 ): Promise<T> {
   const response = await fetch(`http://${endpoint}/skep.cluster.v1.Cluster/${method}`, {
     method: 'POST',
-    headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json' },
+    // On a busy machine, `fetch` may reuse a connection just as the replica closes it for being idle.
+    headers: { authorization: `Bearer ${token}`, 'content-type': 'application/json', connection: 'close' },
     body: JSON.stringify(request),
     signal: AbortSignal.timeout(REQUEST_TIMEOUT_MS),
   })

@@ -61,7 +61,7 @@ const BACKUP_RPC_PATH = '/skep.cluster.v1.Cluster/SaveSnapshot'
 const RPC_NAMES_WITHOUT_DEADLINE = Object.entries(METHOD_ACCESS_RULES).flatMap(([name, { isAudited }]) =>
   isAudited ? [] : name.toLowerCase(),
 )
-/** Idle timeout between requests, including the next request's headers. */
+/** Timeout between requests, including the next one's headers. Node.js closes idle HTTP/1.1 sooner. */
 const IDLE_TIMEOUT_MS = 60_000
 const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
 /** Interval at which the tokens of open connections are revalidated. */
