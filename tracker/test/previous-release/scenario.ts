@@ -70,7 +70,8 @@ async function populate(d: Deployment, name: ReplicaName, round: number): Promis
     `access allow add ${[...torrentsOf(round), ...hybridOf(round)].join(' ')} ${hashOf(`denied ${round}`)}`,
   )
   await d.ctl(name, `access deny add ${hashOf(`denied ${round}`)}`)
-  await d.ctl(name, `access networks add 9.9.${round}.0/24`)
+  // Browsers that have just disconnected may still be in the table, and then the change needs a confirmation.
+  await d.ctl(name, `access networks add 9.9.${round}.0/24 --yes`)
   await announceAll(d, name, round, secrets)
   return secrets
 }
