@@ -1,7 +1,8 @@
 // Starts Skep and its rivals on loopback: opentracker from Debian, aquatic from crates.io, bittorrent-tracker
 // from npm, and two servers without tracker logic that show the cost of the kernel and of Node.js.
 
-import { execFileSync } from 'node:child_process'
+import { execFileSync, spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { cpus, homedir } from 'node:os'
@@ -180,7 +181,7 @@ function opentracker({ port, folder, model }: Setup): string[] {
   return ['opentracker', '-f', config]
 }
 
-function aquaticUdp(setup: Setup, usesUring: boolean): string[] {
+function aquaticUdp(setup: Setup, usesUring: boolean): Promise<string[]> {
   return aquatic(setup, 'aquatic_udp', 'mimalloc,io-uring', [
     'only_ipv6 = false',
     `use_io_uring = ${usesUring}`,
@@ -192,12 +193,12 @@ function aquaticUdp(setup: Setup, usesUring: boolean): string[] {
 }
 
 /** Builds the crate on first use. `settings` continue the `network` section of its configuration. */
-function aquatic(
+async function aquatic(
   { port, folder }: Setup,
   crate: string,
   features = 'mimalloc',
   settings: string[] = [],
-): string[] {
+): Promise<string[]> {
   const root = join(process.env.XDG_CACHE_HOME ?? join(homedir(), '.cache'), 'skep-bench', crate)
   const program = join(root, 'bin', crate)
   // The default feature `prometheus` does not compile with Rust 1.95.
@@ -206,7 +207,11 @@ function aquatic(
     '--no-default-features',
     ...toFlags({ version: AQUATIC_VERSION, root, features }),
   ]
-  if (!existsSync(program)) execFileSync('cargo', ['install', crate, ...flags], { stdio: 'inherit' })
+  if (!existsSync(program)) {
+    // The build takes minutes. Meanwhile, this process must respond to the pings of servers that already run.
+    const [code] = await once(spawn('cargo', ['install', crate, ...flags], { stdio: 'inherit' }), 'exit')
+    if (code !== 0) throw new Error(`cargo install ${crate} failed; see its output above`)
+  }
   return [
     program,
     '-c',
