@@ -1,9 +1,10 @@
 // Installs pinned versions of third-party BitTorrent clients and libraries into the tool cache, for tests and
 // benchmarks. Only `installPackages` modifies the system.
 
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFile, execFileSync, spawnSync } from 'node:child_process'
 import { globSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { promisify } from 'node:util'
 import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 
 export const LIBTORRENT_VERSION = '2.1.1'
@@ -41,12 +42,12 @@ export function webTorrentPackages(): Promise<string> {
   const json = JSON.stringify(WEBTORRENT_PACKAGE_JSON)
   return getOrCreateCachedFolder(`webtorrent-${keyOf([json])}`, async (folder) => {
     writeFileSync(join(folder, 'package.json'), json)
-    const done = spawnSync('npm', ['install', '--no-fund', '--no-audit', '--no-package-lock'], {
+    await promisify(execFile)('npm', ['install', '--no-fund', '--no-audit', '--no-package-lock'], {
       cwd: folder,
-      encoding: 'utf8',
       env: { ...process.env, PATH: `${dirname(process.execPath)}:${process.env.PATH}` },
+    }).catch((error: Error) => {
+      throw new Error(error.message.trim().split('\n').at(-1))
     })
-    if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
   })
 }
 
