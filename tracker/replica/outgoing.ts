@@ -15,7 +15,6 @@ import {
 import type { EventLog } from './events.ts'
 import type { Candidacy } from './leadership/candidacy.ts'
 import type { LeaveJointGuard } from './leadership/joint-exit.ts'
-import type { WriteTimer } from './leadership/write-time.ts'
 import type { MemberOptions } from './member-options.ts'
 import type { MemberContacts } from './peers.ts'
 import { raftMessageType } from './transport/frames/echo.ts'
@@ -34,7 +33,7 @@ type SendingMember = {
   readonly events: EventLog
   readonly leaveJointGuard: LeaveJointGuard
   readonly peers: MemberContacts
-  readonly diskStallHandler: { readonly writeTimer: WriteTimer }
+  readonly diskStallHandler: { readonly writeTimer: { writeTimeMs(nowMs: number): number } }
   readonly leadershipTransfers: { beforeTimeoutNow(nowMs: number): void }
   isMemberVersionTooOld(id: number): boolean
 }
