@@ -22,7 +22,7 @@ const LAYERS = {
     'frontend',
     'shard',
     'announce',
-    'replica',
+    'consensus',
     'config',
     'threads',
     'swarm',
@@ -79,9 +79,9 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
   'pure code imports only pure code': ({ from, to }) =>
     PURE_MODULE_PATTERN.test(from) && !PURE_MODULE_PATTERN.test(to),
   'replication does not import the swarm table': ({ from, to }) =>
-    from.startsWith('tracker/replica/') && to.startsWith('tracker/swarm/'),
+    from.startsWith('tracker/consensus/') && to.startsWith('tracker/swarm/'),
   'front ends do not import replication': ({ from, to }) =>
-    from.startsWith('tracker/frontend/') && to.startsWith('tracker/replica/'),
+    from.startsWith('tracker/frontend/') && to.startsWith('tracker/consensus/'),
 }
 
 for (const [rule, isForbidden] of Object.entries(FORBIDDEN_IMPORT_RULES))
@@ -209,9 +209,9 @@ const READERS_OF_ERROR_TEXT = {
   'tracker/admin/client/leader.ts': 'a replica',
   'tracker/commands/ctl/subcommand.ts': 'a replica',
   'tracker/commands/swarms/api-client.ts': 'ConnectRPC',
-  'tracker/replica/log/leveldb.ts': 'LevelDB',
-  'tracker/replica/log/log.ts': 'LevelDB',
-  'tracker/replica/transport/accept.ts': 'a closed connection, whose reason ends in a `FrameError`',
+  'tracker/consensus/log/leveldb.ts': 'LevelDB',
+  'tracker/consensus/log/log.ts': 'LevelDB',
+  'tracker/consensus/transport/accept.ts': 'a closed connection, whose reason ends in a `FrameError`',
 }
 
 test('no code classifies an error by its text', () => {

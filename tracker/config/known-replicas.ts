@@ -6,7 +6,7 @@ import { join } from 'node:path'
 import { isLoopbackHost } from '@skep/runtime/addresses.ts'
 
 export const KNOWN_REPLICAS_FILE_NAME = 'replicas.json'
-/** The file with the IP addresses of the other replicas' host names (see replica/transport/resolver.ts). */
+/** The file with the IP addresses of the other replicas' host names (see consensus/transport/resolver.ts). */
 export const SAVED_ADDRESSES_FILE_NAME = 'addresses.json'
 
 /** A member's control API and HTTP port, each as `host:port`, or '' if it is unknown. */

@@ -15,7 +15,7 @@ import {
   PROTOCOL_ID,
   SCRAPE,
 } from '@skep/wire/tracker/udp-tracker.ts'
-import { dataViewOf } from '../replica/transport/frames/frame-body.ts'
+import { dataViewOf } from '../consensus/transport/frames/frame-body.ts'
 
 /** Maximum number of client requests that wait for the cluster's response. */
 const MAX_PENDING_REQUESTS = 1024

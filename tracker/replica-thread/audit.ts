@@ -1,8 +1,8 @@
 // Replicates audit events to every member's event log, so that they outlive the replica that received the
 // request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for it.
 
-import type { ProposalOutcome } from '../replica/batches/proposals.ts'
-import type { EventKind, EventLog } from '../replica/events.ts'
+import type { ProposalOutcome } from '../consensus/batches/proposals.ts'
+import type { EventKind, EventLog } from '../consensus/events.ts'
 import { type AuditEvent, auditEventEntry } from '../swarm/entries/entry.ts'
 import { monotonicMs } from '../threads/state.ts'
 

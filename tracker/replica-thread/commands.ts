@@ -1,9 +1,9 @@
 // Dispatches commands from the main thread to the replica's components, and tags each response with the
 // command's ID.
 
-import type { ProposalOutcome } from '../replica/batches/proposals.ts'
-import type { MembershipRequest } from '../replica/membership/requests.ts'
-import type { InjectedNetworkFault } from '../replica/transport/frames/types.ts'
+import type { ProposalOutcome } from '../consensus/batches/proposals.ts'
+import type { MembershipRequest } from '../consensus/membership/requests.ts'
+import type { InjectedNetworkFault } from '../consensus/transport/frames/types.ts'
 import { isConfigEntry } from '../swarm/entries/entry.ts'
 import { recordAuditEvent } from './audit.ts'
 import type { BackupStreams } from './backup.ts'

@@ -7,20 +7,20 @@ import {
   memberIdsOf,
   REMOVED_FROM_CLUSTER_MESSAGE,
   rejectionIfNotMember,
-} from '../replica/directory/directory.ts'
+} from '../consensus/directory/directory.ts'
 import {
   IncarnationRegistry,
   type KnownIncarnation,
   rejectionIfRunningFromCopy,
-} from '../replica/directory/incarnations.ts'
-import { MembersMachine } from '../replica/directory/members-machine.ts'
-import { Member } from '../replica/member.ts'
-import { initialDirectory } from '../replica/membership/bootstrap/flow.ts'
-import { recordVersionAndRejectIfOld } from '../replica/membership/cluster-version.ts'
-import { MembershipController } from '../replica/membership/controller.ts'
-import { restoreSnapshot } from '../replica/ready-loop/snapshots.ts'
-import { SnapshotTransfers } from '../replica/snapshot/streams.ts'
-import { type Frame, PROBE_FRAME } from '../replica/transport/frames/frame.ts'
+} from '../consensus/directory/incarnations.ts'
+import { MembersMachine } from '../consensus/directory/members-machine.ts'
+import { Member } from '../consensus/member.ts'
+import { initialDirectory } from '../consensus/membership/bootstrap/flow.ts'
+import { recordVersionAndRejectIfOld } from '../consensus/membership/cluster-version.ts'
+import { MembershipController } from '../consensus/membership/controller.ts'
+import { restoreSnapshot } from '../consensus/ready-loop/snapshots.ts'
+import { SnapshotTransfers } from '../consensus/snapshot/streams.ts'
+import { type Frame, PROBE_FRAME } from '../consensus/transport/frames/frame.ts'
 import { allocateExecutorRings, ShardNetwork } from '../shard/forward/network.ts'
 import { bootstrapEntry } from '../swarm/entries/entry.ts'
 import { SwarmMachine } from '../swarm/machine/machine.ts'

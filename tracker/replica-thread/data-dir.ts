@@ -25,8 +25,8 @@ import { ExitError } from '@skep/runtime/command.ts'
 import { IO, NO_PERMISSION, TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { IS_WINDOWS } from '@skep/runtime/platform.ts'
 import { SAVED_ADDRESSES_FILE_NAME } from '../config/known-replicas.ts'
-import { checkLogFormat } from '../replica/log/format.ts'
-import { LogDamaged, LogFormatUnsupported } from '../replica/log/log.ts'
+import { checkLogFormat } from '../consensus/log/format.ts'
+import { LogDamaged, LogFormatUnsupported } from '../consensus/log/log.ts'
 
 /** The data directory cannot be used. The message gives the path, the cause and the remedy. */
 export class DataDirError extends ExitError {}

@@ -1,8 +1,8 @@
 // Draining: a member that is about to stop gives up leadership, so that stopping it causes no outage. It
 // keeps serving. If no other member can take over, it remains the leader and reports why.
 
-import { memberDisplayName } from '../replica/directory/directory.ts'
-import { isCaughtUp, isVoter } from '../replica/membership/view.ts'
+import { memberDisplayName } from '../consensus/directory/directory.ts'
+import { isCaughtUp, isVoter } from '../consensus/membership/view.ts'
 import type { ReplicaComponents } from './components.ts'
 import { buildClusterView } from './view.ts'
 

@@ -6,8 +6,8 @@
 // already waiting. Refreshes wait up to one second.
 
 import { writeSync } from 'node:fs'
-import type { ChangeFeed, FeedBatch } from '../replica/batches/feed.ts'
-import type { BatchId } from '../replica/transport/frames/frame-body.ts'
+import type { ChangeFeed, FeedBatch } from '../consensus/batches/feed.ts'
+import type { BatchId } from '../consensus/transport/frames/frame-body.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../swarm/machine/machine.ts'
 import { MEMBER_BATCH } from '../swarm/records/entry.ts'

@@ -149,7 +149,7 @@ export async function openReplica({
     ended.resolve()
   })
   // Node.js unloads an addon with the last thread that has loaded it. LevelDB's own thread would then crash.
-  const [swarmTableBuffers] = await Promise.all([opened.promise, import('../replica/log/leveldb.ts')])
+  const [swarmTableBuffers] = await Promise.all([opened.promise, import('../consensus/log/leveldb.ts')])
   isOpen = true
   useHugePages(swarmTableBuffers, ended.promise)
   return {

@@ -2,10 +2,10 @@
 // thread.ts provides the real ones, and the simulator provides virtual ones.
 
 import type { Core } from '@skep/raft'
-import type { LogDisk } from '../replica/log/disk.ts'
-import type { queryReplica } from '../replica/membership/bootstrap/probe.ts'
-import type { HostResolver } from '../replica/transport/resolver.ts'
-import type { TcpOptions, TcpTransport } from '../replica/transport/tcp.ts'
+import type { LogDisk } from '../consensus/log/disk.ts'
+import type { queryReplica } from '../consensus/membership/bootstrap/probe.ts'
+import type { HostResolver } from '../consensus/transport/resolver.ts'
+import type { TcpOptions, TcpTransport } from '../consensus/transport/tcp.ts'
 import { monotonicMs } from '../threads/state.ts'
 import type { ReplicaCommand, ReplicaThreadEvent } from './messages.ts'
 

@@ -2,9 +2,9 @@
 // publishes the serving state to the front ends.
 
 import { releaseZeroPages } from '@skep/native/memory.ts'
-import { IncarnationRejected } from '../replica/directory/incarnations.ts'
-import { runEventLoop } from '../replica/event-loop.ts'
-import { encodeIdentity, type Identity } from '../replica/membership/bootstrap/decide.ts'
+import { IncarnationRejected } from '../consensus/directory/incarnations.ts'
+import { runEventLoop } from '../consensus/event-loop.ts'
+import { encodeIdentity, type Identity } from '../consensus/membership/bootstrap/decide.ts'
 import { retiredIndexMemory } from '../swarm/peers/torrent-index.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../threads/state.ts'

@@ -6,12 +6,12 @@ import {
   type AdvertisedAddress,
   AdvertisedAddresses,
   type IncarnationState,
-} from '../replica/directory/advertised-addresses.ts'
-import { type Directory, memberDisplayName, parseMemberAddress } from '../replica/directory/directory.ts'
-import { queryIdentity } from '../replica/membership/bootstrap/probe.ts'
-import { MembersNotInDirectory } from '../replica/membership/unknown-members.ts'
-import type { DialOptions } from '../replica/transport/dial.ts'
-import type { Hello, IncarnationInfo, Rejection } from '../replica/transport/frames/frame-body.ts'
+} from '../consensus/directory/advertised-addresses.ts'
+import { type Directory, memberDisplayName, parseMemberAddress } from '../consensus/directory/directory.ts'
+import { queryIdentity } from '../consensus/membership/bootstrap/probe.ts'
+import { MembersNotInDirectory } from '../consensus/membership/unknown-members.ts'
+import type { DialOptions } from '../consensus/transport/dial.ts'
+import type { Hello, IncarnationInfo, Rejection } from '../consensus/transport/frames/frame-body.ts'
 import {
   APPENDS_CHANNEL,
   type InjectedNetworkFault,
@@ -19,9 +19,9 @@ import {
   type Peer,
   type ProcessWithSameMemberId,
   type TransportCallbacks,
-} from '../replica/transport/frames/types.ts'
-import type { NetworkKeys } from '../replica/transport/psk.ts'
-import { MAX_PEERS } from '../replica/transport/tcp.ts'
+} from '../consensus/transport/frames/types.ts'
+import type { NetworkKeys } from '../consensus/transport/psk.ts'
+import { MAX_PEERS } from '../consensus/transport/tcp.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { ReplicaHost, ReplicaTransport } from './host.ts'
 import type { ClusterOptions } from './messages.ts'

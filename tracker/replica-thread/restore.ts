@@ -5,15 +5,15 @@
 import { randomBytes } from 'node:crypto'
 import { describeFileError } from '@skep/runtime/errors.ts'
 import { formatCount } from '@skep/wire/format.ts'
-import { directoryOf } from '../replica/directory/directory.ts'
-import { encodeDirectory } from '../replica/directory/members-machine.ts'
-import type { LogStore } from '../replica/log/log.ts'
+import { directoryOf } from '../consensus/directory/directory.ts'
+import { encodeDirectory } from '../consensus/directory/members-machine.ts'
+import type { LogStore } from '../consensus/log/log.ts'
 import {
   encodeIdentity,
   type Identity,
   memberIdFromRandomWords,
-} from '../replica/membership/bootstrap/decide.ts'
-import { type BackupRestore, BootstrapError } from '../replica/membership/bootstrap/flow.ts'
+} from '../consensus/membership/bootstrap/decide.ts'
+import { type BackupRestore, BootstrapError } from '../consensus/membership/bootstrap/flow.ts'
 import { emptyClusterFor, importBackup, type NewCluster, type RenewablePart } from '../swarm/backup/import.ts'
 import { type BackupHeader, RECORD_WORDS } from '../swarm/backup/records.ts'
 import { toWords } from '../swarm/records/record.ts'

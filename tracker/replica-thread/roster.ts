@@ -1,8 +1,8 @@
 // Derives the members' names, user-visible numbers and leadership preference from the member directory.
 
-import { memberDisplayName } from '../replica/directory/directory.ts'
-import type { MembersMachine } from '../replica/directory/members-machine.ts'
-import { memberNumbersOf } from '../replica/directory/numbers.ts'
+import { memberDisplayName } from '../consensus/directory/directory.ts'
+import type { MembersMachine } from '../consensus/directory/members-machine.ts'
+import { memberNumbersOf } from '../consensus/directory/numbers.ts'
 
 export type MemberRosterOptions = {
   readonly members: Pick<MembersMachine, 'directory'>

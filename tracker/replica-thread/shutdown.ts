@@ -2,7 +2,7 @@
 // then closes the network and the log. With purge, the member leaves the cluster before its data is deleted.
 // If it cannot leave, it keeps the data and reports why.
 
-import { leaveCluster } from '../replica/membership/leave.ts'
+import { leaveCluster } from '../consensus/membership/leave.ts'
 import { STOPPING } from '../threads/state.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { ReplicaCommand } from './messages.ts'

@@ -2,11 +2,11 @@
 // identity. main-loop.ts continues from there.
 
 import * as v from 'valibot'
-import { InjectedDiskDelay, withDiskDelay } from '../replica/log/disk-delay.ts'
-import type { LogStore } from '../replica/log/log.ts'
-import { openLog } from '../replica/log/store.ts'
-import { Bootstrap, BootstrapStopped } from '../replica/membership/bootstrap/flow.ts'
-import { NetworkKeys } from '../replica/transport/psk.ts'
+import { InjectedDiskDelay, withDiskDelay } from '../consensus/log/disk-delay.ts'
+import type { LogStore } from '../consensus/log/log.ts'
+import { openLog } from '../consensus/log/store.ts'
+import { Bootstrap, BootstrapStopped } from '../consensus/membership/bootstrap/flow.ts'
+import { NetworkKeys } from '../consensus/transport/psk.ts'
 import { toWords } from '../swarm/records/record.ts'
 import { type BootstrapRecord, bootstrapRecordSchema } from '../swarm/table/bootstrap-record.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'

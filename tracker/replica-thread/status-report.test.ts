@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
+import { KEEPALIVE_FRAME } from '../consensus/transport/frames/frame.ts'
 import { MemberReports, type MemberReportsOptions } from './status-report.ts'
 
 const REPORT = {

@@ -4,10 +4,13 @@
 
 import { count, decodeJson, encodeJson, flag, type Immutable, integer, text } from '@skep/wire/json.ts'
 import * as v from 'valibot'
-import { type AdvertisedAddress, advertisedAddressSchema } from '../replica/directory/advertised-addresses.ts'
-import { MAX_MEMBER_NUMBER } from '../replica/directory/numbers.ts'
-import { type Frame, KEEPALIVE_FRAME } from '../replica/transport/frames/frame.ts'
-import { incarnationNonce, memberId } from '../replica/transport/frames/frame-body.ts'
+import {
+  type AdvertisedAddress,
+  advertisedAddressSchema,
+} from '../consensus/directory/advertised-addresses.ts'
+import { MAX_MEMBER_NUMBER } from '../consensus/directory/numbers.ts'
+import { type Frame, KEEPALIVE_FRAME } from '../consensus/transport/frames/frame.ts'
+import { incarnationNonce, memberId } from '../consensus/transport/frames/frame-body.ts'
 
 /** Interval between status reports. */
 const REPORT_INTERVAL_MS = 1000

@@ -1,9 +1,9 @@
 // Collects a replica's status, and its view of the other members, as plain data. Callers format it for
 // display.
 
-import type { EventLoopStats } from '../replica/event-loop.ts'
-import { nextVersionUpgrade, type VersionUpgrade } from '../replica/membership/cluster-version.ts'
-import { numberTakenMessage } from '../replica/membership/renumber.ts'
+import type { EventLoopStats } from '../consensus/event-loop.ts'
+import { nextVersionUpgrade, type VersionUpgrade } from '../consensus/membership/cluster-version.ts'
+import { numberTakenMessage } from '../consensus/membership/renumber.ts'
 import type { ShardController } from '../shard/control/controller.ts'
 import { SERVING } from '../threads/state.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'

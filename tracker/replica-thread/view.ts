@@ -1,9 +1,9 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
-import type { MembersMachine } from '../replica/directory/members-machine.ts'
-import { priorityOf } from '../replica/leadership/connectivity.ts'
-import type { Member } from '../replica/member.ts'
-import type { ClusterView } from '../replica/membership/view.ts'
+import type { MembersMachine } from '../consensus/directory/members-machine.ts'
+import { priorityOf } from '../consensus/leadership/connectivity.ts'
+import type { Member } from '../consensus/member.ts'
+import type { ClusterView } from '../consensus/membership/view.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import type { PendingRingBatch } from './feed.ts'
 import type { ReplicaStartupResources } from './startup.ts'

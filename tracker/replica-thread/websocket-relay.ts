@@ -2,7 +2,7 @@
 // cannot be sent immediately are dropped.
 
 import type { MessagePort } from 'node:worker_threads'
-import { type Frame, WEBSOCKET_RELAY_FRAME } from '../replica/transport/frames/frame.ts'
+import { type Frame, WEBSOCKET_RELAY_FRAME } from '../consensus/transport/frames/frame.ts'
 import type { OutgoingRelayMessage, RelayEvent } from '../threads/relay.ts'
 import type { Network } from './network.ts'
 

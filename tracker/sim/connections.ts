@@ -5,7 +5,7 @@
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { CHANNELS } from '../replica/transport/frames/types.ts'
+import { CHANNELS } from '../consensus/transport/frames/types.ts'
 import type { Trace } from './env/trace.ts'
 import type { Frame } from './host.ts'
 import type { SimulatedProcess } from './process.ts'

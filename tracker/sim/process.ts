@@ -3,9 +3,9 @@
 // sends commands, and reports what the replica does to the checkers.
 
 import type { Timer } from '@skep/testing/sim/clock.ts'
-import { memberIdsOf } from '../replica/directory/directory.ts'
-import { BootstrapStopped } from '../replica/membership/bootstrap/flow.ts'
-import type { MembershipRequest } from '../replica/membership/requests.ts'
+import { memberIdsOf } from '../consensus/directory/directory.ts'
+import { BootstrapStopped } from '../consensus/membership/bootstrap/flow.ts'
+import type { MembershipRequest } from '../consensus/membership/requests.ts'
 import type { ReplicaCommands } from '../replica-thread/commands.ts'
 import type { ReplicaComponents } from '../replica-thread/components.ts'
 import type { Clock, ReplicaHost } from '../replica-thread/host.ts'

@@ -1,7 +1,7 @@
 // Snapshot streams between simulated members, using the production stream code over ordered connections that
 // can break. Frames that arrive while a chunk is being processed are queued, as in a socket.
 
-import type { FrameWriter } from '../replica/transport/frame-writer.ts'
+import type { FrameWriter } from '../consensus/transport/frame-writer.ts'
 import {
   type Frame,
   MAX_FRAME_BYTES,
@@ -9,11 +9,11 @@ import {
   STREAM_BEGIN_FRAME,
   STREAM_CHUNK_FRAME,
   STREAM_END_FRAME,
-} from '../replica/transport/frames/frame.ts'
-import type { Rejection } from '../replica/transport/frames/frame-body.ts'
-import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
-import type { OutgoingStream, StreamBegin, StreamSink } from '../replica/transport/frames/types.ts'
-import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../replica/transport/stream.ts'
+} from '../consensus/transport/frames/frame.ts'
+import type { Rejection } from '../consensus/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../consensus/transport/frames/frame-decoder.ts'
+import type { OutgoingStream, StreamBegin, StreamSink } from '../consensus/transport/frames/types.ts'
+import { IncomingStreams, OutgoingStreams, type StreamConnection } from '../consensus/transport/stream.ts'
 
 /** The incoming streams from one member over one connection. */
 type IncomingConnection = {

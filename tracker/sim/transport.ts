@@ -3,9 +3,9 @@
 // simulated.
 
 import { MSG_APP, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { MAX_EMPTY_APPEND_BYTES } from '../replica/outgoing.ts'
-import { FrameWriter } from '../replica/transport/frame-writer.ts'
-import { raftMessageType, WireClock } from '../replica/transport/frames/echo.ts'
+import { MAX_EMPTY_APPEND_BYTES } from '../consensus/outgoing.ts'
+import { FrameWriter } from '../consensus/transport/frame-writer.ts'
+import { raftMessageType, WireClock } from '../consensus/transport/frames/echo.ts'
 import {
   BATCH_FRAME,
   BATCH_REJECT_FRAME,
@@ -20,9 +20,9 @@ import {
   STREAM_ACK_FRAME,
   STREAM_CHUNK_FRAME,
   writeHeader,
-} from '../replica/transport/frames/frame.ts'
-import { encodeBatchHeader, type Rejection } from '../replica/transport/frames/frame-body.ts'
-import { FrameDecoder } from '../replica/transport/frames/frame-decoder.ts'
+} from '../consensus/transport/frames/frame.ts'
+import { encodeBatchHeader, type Rejection } from '../consensus/transport/frames/frame-body.ts'
+import { FrameDecoder } from '../consensus/transport/frames/frame-decoder.ts'
 import {
   type Address,
   APPENDS_CHANNEL,
@@ -35,9 +35,9 @@ import {
   type Peer,
   type PeerStatus,
   type TransportCallbacks,
-} from '../replica/transport/frames/types.ts'
-import type { StreamConnection } from '../replica/transport/stream.ts'
-import type { TcpOptions } from '../replica/transport/tcp.ts'
+} from '../consensus/transport/frames/types.ts'
+import type { StreamConnection } from '../consensus/transport/stream.ts'
+import type { TcpOptions } from '../consensus/transport/tcp.ts'
 import type { ReplicaTransport } from '../replica-thread/host.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'
 import { FIRST_NON_RAFT_MESSAGE_TYPE } from './env/trace.ts'

@@ -1,7 +1,7 @@
 // Fuzz target for the links between shards.
 
 import type { Socket } from 'node:net'
-import { FramedConnection } from '@skep/tracker/replica/transport/connection.ts'
+import { FramedConnection } from '@skep/tracker/consensus/transport/connection.ts'
 import {
   type Frame,
   HEADER_BYTES,
@@ -10,7 +10,7 @@ import {
   SHARD_REQUESTS_FRAME,
   SHARD_RESPONSES_FRAME,
   writeHeader,
-} from '@skep/tracker/replica/transport/frames/frame.ts'
+} from '@skep/tracker/consensus/transport/frames/frame.ts'
 import { ForwarderFixture, TIMEOUT_MS } from '@skep/tracker/shard/forward/fixtures/forwarder.ts'
 import { REQUEST_ATTEMPT, REQUEST_ID } from '@skep/tracker/shard/forward/records.ts'
 import { ShardConnection, wordsOf } from '@skep/tracker/shard/transport/connection.ts'

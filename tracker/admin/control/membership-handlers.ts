@@ -5,7 +5,7 @@
 import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { notLeaderMessage } from '../../replica/membership/requests.ts'
+import { notLeaderMessage } from '../../consensus/membership/requests.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { InjectedFaults } from './injected-faults.ts'

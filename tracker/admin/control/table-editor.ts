@@ -1,7 +1,7 @@
 // The interface through which administrative changes reach the Raft log, and their outcomes.
 
 import type { ConcurrencyLimit } from '@skep/runtime/concurrency.ts'
-import type { ProposalOutcome } from '../../replica/batches/proposals.ts'
+import type { ProposalOutcome } from '../../consensus/batches/proposals.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Outcome of an administrative change. */

@@ -16,7 +16,7 @@ import {
   MIN_NETWORK_KEY_LENGTH,
   controlToken as tokenOf,
 } from '@skep/wire/crypto/network-key.ts'
-import { derivePsk, MAX_NETWORK_KEYS } from '../../replica/transport/psk.ts'
+import { derivePsk, MAX_NETWORK_KEYS } from '../../consensus/transport/psk.ts'
 import { toDataDirError } from '../../replica-thread/data-dir.ts'
 
 /** The network key cannot be used. The message says what to do. */

@@ -13,7 +13,7 @@ import { describeHealth, type Health, healthOf } from '@skep/wire/tracker/health
 import type { ClusterClient } from '../../admin/client/client.ts'
 import { networkKeyPath, readNetworkKeys } from '../../admin/keys/network-key.ts'
 import type { TrackerConfig } from '../../config/options.ts'
-import { parseMemberAddress } from '../../replica/directory/directory.ts'
+import { parseMemberAddress } from '../../consensus/directory/directory.ts'
 import { openFileShares } from '../../threads/open-files.ts'
 import {
   type DoctorFinding,

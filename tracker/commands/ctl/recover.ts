@@ -9,8 +9,8 @@ import { loadCore } from '@skep/raft'
 import { ExitError } from '@skep/runtime/command.ts'
 import { errorMessageOf } from '@skep/runtime/error-message.ts'
 import { FAILURE, IO, OK } from '@skep/runtime/exit-codes.ts'
-import { openLog } from '../../replica/log/store.ts'
-import { recoverAsSoleMember } from '../../replica/membership/recover.ts'
+import { openLog } from '../../consensus/log/store.ts'
+import { recoverAsSoleMember } from '../../consensus/membership/recover.ts'
 import { returnFilesToOwnerAtExit } from '../../replica-thread/data-dir.ts'
 import { recoveryEntry } from '../../swarm/slots/commands.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
@@ -41,7 +41,7 @@ async function runRecover({ config, options, json, print, printResult }: CtlCont
     )
   returnFilesToOwnerAtExit(dataDir)
   try {
-    const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
+    const { levelDbDisk } = await import('../../consensus/log/leveldb.ts')
     const log = await openLog(levelDbDisk(folder))
     try {
       const report = await recoverAsSoleMember(

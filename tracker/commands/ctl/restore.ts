@@ -16,7 +16,7 @@ import {
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
 import { advertisedReplicaAddressOf } from '../../config/validation.ts'
-import { openLog } from '../../replica/log/store.ts'
+import { openLog } from '../../consensus/log/store.ts'
 import {
   BackupDamaged,
   backupWarningsOf,
@@ -204,7 +204,7 @@ async function restoreAsNewCluster(
   try {
     const memoryBytes = options.memory === undefined ? undefined : config.memoryBytes
     const loaded = await loadBackupFile(file, memoryBytes, (text) => printToStderr(`warning: ${text}`))
-    const { levelDbDisk } = await import('../../replica/log/leveldb.ts')
+    const { levelDbDisk } = await import('../../consensus/log/leveldb.ts')
     const log = await openLog(levelDbDisk(join(dataDir, 'replica')))
     const { clusterId, memberId } = await writeRestoredLog(log, loaded, name, address ?? '').finally(() =>
       log.close(),

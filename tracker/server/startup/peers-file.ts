@@ -2,7 +2,7 @@
 // name. Any listed replica with the same network key introduces this one to the other members. A file with
 // any error is rejected as a whole, and the previous contents stay active.
 
-import { parseMemberAddress } from '../../replica/directory/directory.ts'
+import { parseMemberAddress } from '../../consensus/directory/directory.ts'
 import { openWatchedFile } from './watched-file.ts'
 
 /** Maximum number of addresses in the file. */

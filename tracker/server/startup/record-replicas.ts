@@ -13,7 +13,7 @@ import {
   SAVED_ADDRESSES_FILE_NAME,
 } from '../../config/known-replicas.ts'
 import type { TrackerConfig } from '../../config/options.ts'
-import { parseMemberAddress } from '../../replica/directory/directory.ts'
+import { parseMemberAddress } from '../../consensus/directory/directory.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 
 const UPDATE_INTERVAL_MS = 2000

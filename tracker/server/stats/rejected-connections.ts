@@ -1,8 +1,8 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/runtime/log.ts'
-import { isIncompatible } from '../../replica/transport/dial.ts'
-import type { RejectedConnectionRecord } from '../../replica/transport/frames/types.ts'
+import { isIncompatible } from '../../consensus/transport/dial.ts'
+import type { RejectedConnectionRecord } from '../../consensus/transport/frames/types.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
 import { monotonicMs } from '../../threads/state.ts'
 

@@ -1,10 +1,10 @@
 // Connects the links, the forwarder and the executor on the replica thread, and schedules them.
 
 import type { MessagePort } from 'node:worker_threads'
-import { SHARD_REQUESTS_FRAME } from '../../replica/transport/frames/frame.ts'
-import type { NetworkKeys } from '../../replica/transport/psk.ts'
-import type { HostResolver } from '../../replica/transport/resolver.ts'
-import type { TcpTransport } from '../../replica/transport/tcp.ts'
+import { SHARD_REQUESTS_FRAME } from '../../consensus/transport/frames/frame.ts'
+import type { NetworkKeys } from '../../consensus/transport/psk.ts'
+import type { HostResolver } from '../../consensus/transport/resolver.ts'
+import type { TcpTransport } from '../../consensus/transport/tcp.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import type { Store } from '../../swarm/table/store.ts'

@@ -11,7 +11,7 @@ import {
   CLOSE_CHANNEL_FRAME,
   MAX_BODY_BYTES,
   OPEN_CHANNEL_FRAME,
-} from '../../replica/transport/frames/frame.ts'
+} from '../../consensus/transport/frames/frame.ts'
 
 const addressSchema = v.object({
   /** A shard number selects any of its replicas that serves requests. `host:port` selects one replica. */

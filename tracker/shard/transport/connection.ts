@@ -1,4 +1,4 @@
-// Either end of a connection between shards, on top of the replicas' transport (replica/transport/). The
+// Either end of a connection between shards, on top of the replicas' transport (consensus/transport/). The
 // dialing side sends pings and forwarded requests, and opens channels. Frame bodies, in little-endian 32-bit
 // words:
 //
@@ -7,10 +7,10 @@
 //   SHARD_REQUESTS, SHARD_RESPONSES   consecutive records (forward/records.ts)
 //   OPEN_CHANNEL, CHANNEL_MESSAGE, CLOSE_CHANNEL   the channel ID, then the bytes of channels.ts
 
-import type { FramedConnection } from '../../replica/transport/connection.ts'
-import { FrameWriter } from '../../replica/transport/frame-writer.ts'
-import { type Frame, MAX_FRAME_BYTES, OPEN_CHANNEL_FRAME } from '../../replica/transport/frames/frame.ts'
-import { dataViewOf } from '../../replica/transport/frames/frame-body.ts'
+import type { FramedConnection } from '../../consensus/transport/connection.ts'
+import { FrameWriter } from '../../consensus/transport/frame-writer.ts'
+import { type Frame, MAX_FRAME_BYTES, OPEN_CHANNEL_FRAME } from '../../consensus/transport/frames/frame.ts'
+import { dataViewOf } from '../../consensus/transport/frames/frame-body.ts'
 import { CHANNEL_ID_BYTES, type ChannelRouter, Multiplexer } from './channels.ts'
 
 /** A connection is closed if more output than this waits for the other side to read it. */

@@ -2,10 +2,10 @@
 // from pings which replicas serve requests, accepts links, and routes channels over them. Replica thread
 // only.
 
-import { parseMemberAddress } from '../../replica/directory/directory.ts'
-import type { AcceptOptions } from '../../replica/transport/accept.ts'
-import type { FramedConnection } from '../../replica/transport/connection.ts'
-import type { DialOptions } from '../../replica/transport/dial.ts'
+import { parseMemberAddress } from '../../consensus/directory/directory.ts'
+import type { AcceptOptions } from '../../consensus/transport/accept.ts'
+import type { FramedConnection } from '../../consensus/transport/connection.ts'
+import type { DialOptions } from '../../consensus/transport/dial.ts'
 import {
   type Frame,
   PING_FRAME,
@@ -13,8 +13,8 @@ import {
   SHARD_HELLO_FRAME,
   SHARD_REQUESTS_FRAME,
   SHARD_RESPONSES_FRAME,
-} from '../../replica/transport/frames/frame.ts'
-import { Link, startLivenessChecks } from '../../replica/transport/link.ts'
+} from '../../consensus/transport/frames/frame.ts'
+import { Link, startLivenessChecks } from '../../consensus/transport/link.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { Channel, ChannelAddress, ChannelRouter } from './channels.ts'
 import { MAX_QUEUED_BYTES, ShardConnection, shardFrameWriter, wordsOf } from './connection.ts'

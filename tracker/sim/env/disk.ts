@@ -4,9 +4,9 @@
 
 import { crc32 } from 'node:zlib'
 import { diskError, type VirtualDisk } from '@skep/testing/sim/disk.ts'
-import type { KeyValuePair, KeyValueStore, LogDisk, SnapshotFileWriter } from '../../replica/log/disk.ts'
-import { CHECKPOINT_SLOT_BYTES } from '../../replica/log/disk.ts'
-import { LogLocked } from '../../replica/log/log.ts'
+import type { KeyValuePair, KeyValueStore, LogDisk, SnapshotFileWriter } from '../../consensus/log/disk.ts'
+import { CHECKPOINT_SLOT_BYTES } from '../../consensus/log/disk.ts'
+import { LogLocked } from '../../consensus/log/log.ts'
 
 const FORMAT_VERSION_FILE_NAME = 'format'
 const CHECKPOINT_FILE_NAME = 'checkpoint'

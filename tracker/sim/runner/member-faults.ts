@@ -2,7 +2,7 @@
 // repeatedly.
 
 import type { Random } from '@skep/testing/sim/random.ts'
-import { CHANNEL_NAMES, CHANNELS, type Channel } from '../../replica/transport/frames/types.ts'
+import { CHANNEL_NAMES, CHANNELS, type Channel } from '../../consensus/transport/frames/types.ts'
 import { type Cluster, MAX_AWAITED_SYNC_MS } from '../cluster.ts'
 import type { LinkFault } from '../connections.ts'
 

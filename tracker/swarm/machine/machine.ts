@@ -1,5 +1,5 @@
 // Exposes the swarm table as a Raft state machine with apply, snapshot and restore. It matches the interface
-// that replica/ expects structurally, so neither imports the other.
+// that consensus/ expects structurally, so neither imports the other.
 
 import type { TableWriter } from '../peers/table.ts'
 import { isPendingRestoreChunk, SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'

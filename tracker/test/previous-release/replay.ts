@@ -2,9 +2,9 @@
 
 import { createHash } from 'node:crypto'
 import { join } from 'node:path'
-import { decodeDirectory } from '../../replica/directory/members-machine.ts'
-import { levelDbDisk } from '../../replica/log/leveldb.ts'
-import { openLog } from '../../replica/log/store.ts'
+import { decodeDirectory } from '../../consensus/directory/members-machine.ts'
+import { levelDbDisk } from '../../consensus/log/leveldb.ts'
+import { openLog } from '../../consensus/log/store.ts'
 import { BATCH_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { SwarmMachine } from '../../swarm/machine/machine.ts'
 import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'

@@ -1,4 +1,4 @@
-// The interface of the replicated state machine. It keeps replica/ independent of swarms.
+// The interface of the replicated state machine. It keeps consensus/ independent of swarms.
 
 /** A replicated state machine. It receives each committed normal entry once, in log order. */
 export interface StateMachine {

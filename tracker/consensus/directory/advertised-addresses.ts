@@ -1,8 +1,8 @@
 // Tracks advertised addresses that differ from the directory. A replica that restarts at a new address
 // advertises it when it connects, its peers pass it on, and the leader updates the directory (see
-// tracker/replica/membership/plan.ts). Until then both addresses are dialed. Each address belongs to one
+// tracker/consensus/membership/plan.ts). Until then both addresses are dialed. Each address belongs to one
 // incarnation (one start of a replica) and is trusted once the leader confirms that incarnation (see
-// tracker/replica/directory/incarnations.ts), because it might come from a copy of the member's data
+// tracker/consensus/directory/incarnations.ts), because it might come from a copy of the member's data
 // directory.
 
 import { count, type Message, text } from '@skep/wire/json.ts'

@@ -1,4 +1,4 @@
-// The transport interfaces between replicas, implemented by tracker/replica/transport/tcp.ts and by the
+// The transport interfaces between replicas, implemented by tracker/consensus/transport/tcp.ts and by the
 // simulator. Raft messages may be lost, duplicated and reordered. Batches keep their order on a connection
 // and are never lost silently: either `sendBatch` returns false or `onChannelDown` is called.
 

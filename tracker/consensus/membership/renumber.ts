@@ -1,4 +1,4 @@
-// Assigns member numbers (see tracker/replica/directory/numbers.ts). A member gets the number that it
+// Assigns member numbers (see tracker/consensus/directory/numbers.ts). A member gets the number that it
 // requests with `--id`, unless a recently active member holds it. The leader proposes the result. Differently
 // named members never share a number.
 

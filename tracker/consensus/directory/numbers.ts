@@ -1,6 +1,6 @@
 // Member numbers (`--id`): small, user-visible identifiers, distinct from the random Raft ID. A number is
 // derived from the member's name unless the directory stores another one. All members therefore agree on it,
-// and it survives restarts and replacement under the same name. tracker/replica/membership/renumber.ts
+// and it survives restarts and replacement under the same name. tracker/consensus/membership/renumber.ts
 // decides changes.
 
 import type { Member } from './directory.ts'

@@ -154,7 +154,7 @@ export const REMOVED_FROM_CLUSTER_MESSAGE =
 /**
  * Admission check for `Receiver.admit`. Returns the rejection, or null to accept the connection. A new member
  * (`applied` 0) accepts every authenticated replica of its cluster. Otherwise an unknown member is accepted
- * only if it advertises an address (see tracker/replica/membership/unknown-members.ts).
+ * only if it advertises an address (see tracker/consensus/membership/unknown-members.ts).
  */
 export function rejectionIfNotMember(
   directory: Directory,
