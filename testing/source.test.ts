@@ -16,7 +16,7 @@ const LAYERS = {
     'library.ts',
     'commands',
     'multicast',
-    'server',
+    'main-thread',
     'admin',
     'replica-thread',
     'frontend',

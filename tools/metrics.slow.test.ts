@@ -5,12 +5,12 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { type Metric, renderMetrics } from '@skep/runtime/prometheus.ts'
 import { lintMetrics } from '@skep/testing/harness/prometheus.ts'
+import { METRICS } from '@skep/tracker/main-thread/stats/metrics.ts'
 import { AGENT_METRICS } from '../agent/startup/metrics.ts'
 import { createWorkQueue } from '../operator/kube/queue.ts'
 import { createOperatorMetrics } from '../operator/metrics.ts'
 import { PASSKEY_METRICS } from '../tracker/admin/control/passkey-metrics.ts'
 import { SIDECAR_METRICS } from '../tracker/multicast/metrics.ts'
-import { METRICS } from '../tracker/server/stats/metrics.ts'
 
 type Definition = Omit<Metric<null>, 'read'>
 

@@ -17,8 +17,8 @@ import { bearerInterceptor, clusterClient } from './admin/client/client.ts'
 import { deriveControlApiToken } from './admin/keys/network-key.ts'
 import { OverridableConfig } from './config/overrides.ts'
 import { OPTION_TABLE } from './config/table.ts'
-import { trackerInstanceOf } from './server/startup/instance.ts'
-import { type RunningReplica, runReplica } from './server/startup/replica.ts'
+import { trackerInstanceOf } from './main-thread/startup/instance.ts'
+import { type RunningReplica, runReplica } from './main-thread/startup/replica.ts'
 
 /** Each option means the same as the flag of `skep tracker` with that name. Port 0 selects a free port. */
 export type TrackerOptions = {

@@ -9,8 +9,8 @@ import { skepVersion } from '@skep/runtime/version.ts'
 import type { ServingReplica } from '@skep/tracker/commands/serve.ts'
 import type { TrackerConfig } from '@skep/tracker/config/options.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
+import type { RunningReplica } from '@skep/tracker/main-thread/startup/replica.ts'
 import { localReplicaPortOffset } from '@skep/tracker/multicast/options.ts'
-import type { RunningReplica } from '@skep/tracker/server/startup/replica.ts'
 import {
   addressRejectionMessage,
   classifyIpv4Address,

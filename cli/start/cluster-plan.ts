@@ -8,7 +8,7 @@ import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import type { ConfigKey, TrackerConfig } from '@skep/tracker/config/options.ts'
 import { OPTIONS } from '@skep/tracker/config/options.ts'
 import { OPTION_TABLE, type ResolvedTrackerConfig } from '@skep/tracker/config/table.ts'
-import { isLoopback } from '@skep/tracker/server/components.ts'
+import { isLoopback } from '@skep/tracker/main-thread/components.ts'
 
 /** Port offset between consecutive replicas. */
 export const PORT_OFFSET_PER_REPLICA = 10

@@ -2,7 +2,7 @@
 // from the network.
 
 import { defineCounter, defineGauge, type Metric, PROCESS_METRICS } from '@skep/runtime/prometheus.ts'
-import { snakeCase } from '../server/stats/metrics.ts'
+import { snakeCase } from '../main-thread/stats/metrics.ts'
 import type { SidecarEventCounts } from './counters.ts'
 
 export type MulticastStats = {

@@ -36,7 +36,7 @@ const reportSchema = v.object({
   draining: flag,
   /** True while the member serves announces, or its requests wait briefly for a lease. */
   serving: flag,
-  /** Why the member fails requests (server/stats/results.ts), or ''. */
+  /** Why the member fails requests (main-thread/stats/results.ts), or ''. */
   fault: text,
   /** The sender's Unix time in milliseconds. */
   wallClockMs: count,

@@ -6,6 +6,7 @@ import type { Timer } from '@skep/testing/sim/clock.ts'
 import { memberIdsOf } from '../consensus/directory/directory.ts'
 import { BootstrapStopped } from '../consensus/membership/bootstrap/flow.ts'
 import type { MembershipRequest } from '../consensus/membership/requests.ts'
+import { type ResultCounters, ResultMeter } from '../main-thread/stats/results.ts'
 import type { ReplicaCommands } from '../replica-thread/commands.ts'
 import type { ReplicaComponents } from '../replica-thread/components.ts'
 import type { Clock, ReplicaHost } from '../replica-thread/host.ts'
@@ -13,7 +14,6 @@ import { createMainLoop, type MainLoop } from '../replica-thread/main-loop.ts'
 import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messages.ts'
 import { startReplica } from '../replica-thread/startup.ts'
 import { collectReplicaStatus } from '../replica-thread/status.ts'
-import { type ResultCounters, ResultMeter } from '../server/stats/results.ts'
 import { clusterVersionEntry, growthEntry } from '../swarm/entries/entry.ts'
 import { plantBugInBackups, plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
@@ -131,7 +131,8 @@ export class SimulatedProcess {
   }
 
   /**
-   * Measures what the clients get as server/stats/tick.ts does. Returns the members as the status shows them.
+   * Measures what the clients get as main-thread/stats/tick.ts does. Returns the members as the status shows
+   * them.
    */
   measureMemberStates(counters: ResultCounters) {
     const { components, results } = this
@@ -297,7 +298,10 @@ export class SimulatedProcess {
     }, LEADER_TASK_INTERVAL_MS)
   }
 
-  /** Raises the version and the capacity as server/stats/tick.ts does, and runs the administrator's tasks. */
+  /**
+   * Raises the version and the capacity as main-thread/stats/tick.ts does, and runs the administrator's
+   * tasks.
+   */
   private async runLeaderTasks(): Promise<void> {
     const { random, recordTraceEvent, backupRestores, sharedPasskey, injectedBug } = this.environment
     const propose = async (entry: Uint8Array) => this.call('propose', entry)

@@ -1,7 +1,7 @@
 // The services that a simulated replica offers on its main thread. They reach other shards without delay.
 
 import { FEED_READERS } from '../../admin/control/shards.ts'
-import { createPeerTotalsScanner, type PeerTotalsScanner } from '../../server/stats/table-scan.ts'
+import { createPeerTotalsScanner, type PeerTotalsScanner } from '../../main-thread/stats/table-scan.ts'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { serveSwarmTotals } from '../../shard/api/totals.ts'
 import type { SimReplica } from './deployment.ts'

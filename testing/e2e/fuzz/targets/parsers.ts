@@ -13,7 +13,7 @@ import {
   checkResponseToFuzzedDatagram,
   createFuzzFixture,
 } from '@skep/tracker/frontend/udp/fixtures/packet-bench.ts'
-import { parsePeersFile } from '@skep/tracker/server/startup/peers-file.ts'
+import { parsePeersFile } from '@skep/tracker/main-thread/startup/peers-file.ts'
 import { type Bencode, decode, type Encodable, encode } from '@skep/wire/bittorrent/bencode.ts'
 import { decodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { readMetainfo } from '@skep/wire/bittorrent/metainfo.ts'

@@ -1,5 +1,5 @@
 // Tests the exported metrics, and that docs/reference/metrics.md lists exactly the same ones.
-// `REWRITE=1 node --test tracker/server/stats/metrics.test.ts` regenerates the lists.
+// `REWRITE=1 node --test tracker/main-thread/stats/metrics.test.ts` regenerates the lists.
 
 import assert from 'node:assert/strict'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -205,7 +205,7 @@ test('if the replica thread does not respond, its Raft metrics are omitted and t
 
 const METRICS_DOC_URL = new URL('../../../docs/reference/metrics.md', import.meta.url)
 const GENERATED_LIST_MARKER =
-  '<!-- list: written by REWRITE=1 node --test tracker/server/stats/metrics.test.ts -->'
+  '<!-- list: written by REWRITE=1 node --test tracker/main-thread/stats/metrics.test.ts -->'
 
 function formatMetricList(): string {
   const rows = METRICS.map(({ name, kind, labelNames = [], help }) => {
