@@ -17,7 +17,6 @@ import {
   staleCopyErrorFromHeartbeat,
 } from './directory/incarnations.ts'
 import { DiskStallHandler } from './disk-stall.ts'
-import { EventLog } from './events.ts'
 import { Candidacy } from './leadership/candidacy.ts'
 import {
   type Connectivity,
@@ -32,9 +31,10 @@ import { ReadLeaseTracker } from './leadership/leases.ts'
 import { LinkMonitor } from './links/link-monitor.ts'
 import { SETTLED_AFTER, timeUnitMs } from './links/link-record.ts'
 import type { SnapshotRecord } from './log/log.ts'
-import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member-options.ts'
-import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './outgoing.ts'
-import { MemberContacts } from './peers.ts'
+import { EventLog } from './member/events.ts'
+import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member/options.ts'
+import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './member/outgoing.ts'
+import { MemberContacts } from './member/peers.ts'
 import { ITERATION_AWAITS_WRITE, Replica } from './ready-loop/replica.ts'
 import { LeadershipTransfers, type TransferCause } from './transfers.ts'
 import { isEchoedByFollower, raftMessageType } from './transport/frames/echo.ts'

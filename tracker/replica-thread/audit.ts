@@ -2,7 +2,7 @@
 // request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for it.
 
 import type { ProposalOutcome } from '../consensus/batches/proposals.ts'
-import type { EventKind, EventLog } from '../consensus/events.ts'
+import type { EventKind, EventLog } from '../consensus/member/events.ts'
 import { type AuditEvent, auditEventEntry } from '../swarm/entries/entry.ts'
 import { monotonicMs } from '../threads/state.ts'
 

@@ -3,7 +3,7 @@
 // simulated.
 
 import { MSG_APP, MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
-import { MAX_EMPTY_APPEND_BYTES } from '../consensus/outgoing.ts'
+import { MAX_EMPTY_APPEND_BYTES } from '../consensus/member/outgoing.ts'
 import { FrameWriter } from '../consensus/transport/frame-writer.ts'
 import { raftMessageType, WireClock } from '../consensus/transport/frames/echo.ts'
 import {

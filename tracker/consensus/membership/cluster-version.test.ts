@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MemberContacts } from '../peers.ts'
+import { MemberContacts } from '../member/peers.ts'
 import { nextVersionUpgrade, recordVersionAndRejectIfOld, type UpgradeReadiness } from './cluster-version.ts'
 
 const DIRECTORY = {

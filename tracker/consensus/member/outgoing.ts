@@ -12,12 +12,12 @@ import {
   MSG_VOTE_RESP,
   messageInfo,
 } from '@skep/raft/message.ts'
+import type { Candidacy } from '../leadership/candidacy.ts'
+import type { LeaveJointGuard } from '../leadership/joint-exit.ts'
+import { raftMessageType } from '../transport/frames/echo.ts'
 import type { EventLog } from './events.ts'
-import type { Candidacy } from './leadership/candidacy.ts'
-import type { LeaveJointGuard } from './leadership/joint-exit.ts'
-import type { MemberOptions } from './member-options.ts'
+import type { MemberOptions } from './options.ts'
 import type { MemberContacts } from './peers.ts'
-import { raftMessageType } from './transport/frames/echo.ts'
 
 /** An append without entries is shorter than this, so longer ones need not be parsed. */
 export const MAX_EMPTY_APPEND_BYTES = 96

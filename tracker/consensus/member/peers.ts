@@ -1,7 +1,7 @@
 // Per-member state derived from received frames: last contact, disk health, term and supported cluster
 // version.
 
-import type { Frame } from './transport/frames/frame.ts'
+import type { Frame } from '../transport/frames/frame.ts'
 
 export type MemberContact = {
   /** Time of the last frame from the member, on the local clock. */

@@ -1,10 +1,10 @@
 // A member's dependencies (Raft core, log, state machine, feed, transport) and timing options.
 
 import type { ConfState, Core, Entry } from '@skep/raft'
-import type { ChangeFeed } from './batches/feed.ts'
-import type { LogStore } from './log/log.ts'
-import type { StateMachine } from './ready-loop/state-machine.ts'
-import type { ClusterTransport } from './transport/frames/types.ts'
+import type { ChangeFeed } from '../batches/feed.ts'
+import type { LogStore } from '../log/log.ts'
+import type { StateMachine } from '../ready-loop/state-machine.ts'
+import type { ClusterTransport } from '../transport/frames/types.ts'
 
 /** Ticks per keepalive interval. The election timeout in ticks is `MAX_MISSED_KEEPALIVES` times this. */
 export const TICKS_PER_KEEPALIVE = 10
