@@ -18,18 +18,18 @@ import {
 } from './directory/incarnations.ts'
 import { DiskStallHandler } from './disk-stall.ts'
 import { Candidacy } from './leadership/candidacy.ts'
+import { DiskHealth } from './leadership/disk-health.ts'
+import { LeaveJointGuard } from './leadership/joint-exit.ts'
+import { leaseDurationMs } from './leadership/lease.ts'
+import { ReadLeaseTracker } from './leadership/leases.ts'
 import {
   type Connectivity,
   IgnoredVoters,
   priorityOf,
   shortestSteadyWaitMs,
-} from './leadership/connectivity.ts'
-import { DiskHealth } from './leadership/disk-health.ts'
-import { LeaveJointGuard } from './leadership/joint-exit.ts'
-import { leaseDurationMs } from './leadership/lease.ts'
-import { ReadLeaseTracker } from './leadership/leases.ts'
-import { LinkMonitor } from './links/link-monitor.ts'
-import { SETTLED_AFTER, timeUnitMs } from './links/link-record.ts'
+} from './leadership/links/connectivity.ts'
+import { LinkMonitor } from './leadership/links/link-monitor.ts'
+import { SETTLED_AFTER, timeUnitMs } from './leadership/links/link-record.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import { EventLog } from './member/events.ts'
 import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member/options.ts'

@@ -5,8 +5,11 @@ import type { Status } from '@skep/raft'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { DiskStallHandler } from './disk-stall.ts'
 import type { Candidacy } from './leadership/candidacy.ts'
-import type { Connectivity, IgnoredVoters } from './leadership/connectivity.ts'
 import type { DiskHealth } from './leadership/disk-health.ts'
+import type { Connectivity, IgnoredVoters } from './leadership/links/connectivity.ts'
+import type { LinkMonitor } from './leadership/links/link-monitor.ts'
+import { timeUnitMs } from './leadership/links/link-record.ts'
+import type { Handover } from './leadership/links/probe.ts'
 import { LeadershipTransfer } from './leadership/transfer.ts'
 import {
   isDue,
@@ -16,9 +19,6 @@ import {
   type TransferPlan,
   type TransferRule,
 } from './leadership/transfer-rules.ts'
-import type { LinkMonitor } from './links/link-monitor.ts'
-import { timeUnitMs } from './links/link-record.ts'
-import type { Handover } from './links/probe.ts'
 import type { EventLog } from './member/events.ts'
 import type { MemberOptions } from './member/options.ts'
 import type { OutgoingMessages } from './member/outgoing.ts'

@@ -1,7 +1,7 @@
 // Builds this member's current view of the cluster, which is the input to membership decisions.
 
 import type { MembersMachine } from '../consensus/directory/members-machine.ts'
-import { priorityOf } from '../consensus/leadership/connectivity.ts'
+import { priorityOf } from '../consensus/leadership/links/connectivity.ts'
 import type { Member } from '../consensus/member.ts'
 import type { ClusterView } from '../consensus/membership/view.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'

@@ -1,7 +1,7 @@
 // Canaries: deliberately planted bugs that the simulator must detect. Each changes a method or an option of
 // the production components of one simulated process. host.ts describes them.
 
-import type { LinkMonitor, LinkQuality } from '../consensus/links/link-monitor.ts'
+import type { LinkMonitor, LinkQuality } from '../consensus/leadership/links/link-monitor.ts'
 import type { LogStore } from '../consensus/log/log.ts'
 import type { BackupStreams } from '../replica-thread/backup.ts'
 import type { ReplicaComponents } from '../replica-thread/components.ts'

@@ -64,7 +64,7 @@ export const SHARD_RESPONSES_FRAME = 19
 export const OPEN_CHANNEL_FRAME = 20
 export const CHANNEL_MESSAGE_FRAME = 21
 export const CLOSE_CHANNEL_FRAME = 22
-/** Frame kind that measures a link between members. links/probe.ts defines the body. */
+/** Frame kind that measures a link between members. leadership/links/probe.ts defines the body. */
 export const PROBE_FRAME = 23
 const MAX_FRAME_KIND = PROBE_FRAME
 

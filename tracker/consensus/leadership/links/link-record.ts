@@ -6,7 +6,7 @@
 // lateness lasts until the link has been on time for a while, so that a lossy link has one long spell.
 
 import type { LinkCause } from '@skep/wire/tracker/links.ts'
-import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../transport/frames/types.ts'
+import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../../transport/frames/types.ts'
 import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
 
 /**

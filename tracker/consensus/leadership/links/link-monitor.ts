@@ -2,7 +2,7 @@
 // knows every link between voters, and needs no election to judge a candidate.
 
 import { LINK_CAUSES, LINK_STATES } from '@skep/wire/tracker/links.ts'
-import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../transport/frames/types.ts'
+import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../../transport/frames/types.ts'
 import { LinkRecord, PROBE_INTERVAL, timeUnitMs } from './link-record.ts'
 import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type LinkReport } from './probe.ts'
 

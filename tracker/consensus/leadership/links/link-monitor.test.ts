@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { APPENDS_CHANNEL, BULK_CHANNEL, type Channel } from '../transport/frames/types.ts'
+import { APPENDS_CHANNEL, BULK_CHANNEL, type Channel } from '../../transport/frames/types.ts'
 import { LinkMonitor } from './link-monitor.ts'
 import { decodeProbe } from './probe.ts'
 

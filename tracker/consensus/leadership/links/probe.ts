@@ -4,8 +4,8 @@
 import { count, encodeJson, flag, integer, type Parsed, text, tryDecodeJson } from '@skep/wire/json.ts'
 import { LINK_CAUSES, LINK_STATES, type LinkCause } from '@skep/wire/tracker/links.ts'
 import * as v from 'valibot'
-import { memberId } from '../transport/frames/frame-body.ts'
-import { CHANNELS } from '../transport/frames/types.ts'
+import { memberId } from '../../transport/frames/frame-body.ts'
+import { CHANNELS } from '../../transport/frames/types.ts'
 
 const linkSchema = v.object({
   /** The member at the other end. */
@@ -47,7 +47,7 @@ const reportSchema = v.object({
   links: v.array(linkSchema),
   /** True if the sender's disk has failed, or is too slow for any change while a majority has faster ones. */
   isDiskUnfit: flag,
-  /** True if the sender's leader has lately been able to serve it (leadership/connectivity.ts). */
+  /** True if the sender's leader has lately been able to serve it (leadership/links/connectivity.ts). */
   isServed: flag,
   isStopping: flag,
   /** The member whose snapshot is arriving at the sender, or 0. Only the receiver can see that it moves. */

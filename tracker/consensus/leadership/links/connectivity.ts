@@ -1,9 +1,9 @@
-// Compares voters by their measured links (links/). Raft replaces only a silent leader. The rule here also
-// replaces one that is heard but cannot serve, for example because its links are slow or its disk has
-// stalled.
+// Compares voters by their measured links (leadership/links/). Raft replaces only a silent leader. The rule
+// here also replaces one that is heard but cannot serve, for example because its links are slow or its disk
+// has stalled.
 
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
-import { MAX_MEMBER_NUMBER } from '../directory/numbers.ts'
+import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
 import type { LinkQuality } from '../links/link-monitor.ts'
 import { MAX_REMEMBERED_FAULTS } from '../links/link-record.ts'
 
