@@ -20,8 +20,8 @@ import { DiskStallHandler } from './disk-stall.ts'
 import { Candidacy } from './leadership/candidacy.ts'
 import { DiskHealth } from './leadership/disk-health.ts'
 import { LeaveJointGuard } from './leadership/joint-exit.ts'
-import { leaseDurationMs } from './leadership/lease.ts'
-import { ReadLeaseTracker } from './leadership/leases.ts'
+import { leaseDurationMs } from './leadership/lease/expiry.ts'
+import { ReadLeaseTracker } from './leadership/lease/read-lease.ts'
 import {
   type Connectivity,
   IgnoredVoters,

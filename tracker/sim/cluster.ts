@@ -8,7 +8,7 @@ import { type Crash, type DiskFault, VirtualDisk } from '@skep/testing/sim/disk.
 import { Network } from '@skep/testing/sim/network.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { IncarnationRejected } from '../consensus/directory/incarnations.ts'
-import { leaseDurationMs } from '../consensus/leadership/lease.ts'
+import { leaseDurationMs } from '../consensus/leadership/lease/expiry.ts'
 import { LogWriteFailed } from '../consensus/log/log.ts'
 import { TICKS_PER_KEEPALIVE } from '../consensus/member/options.ts'
 import { BootstrapError } from '../consensus/membership/bootstrap/flow.ts'

@@ -1,12 +1,13 @@
 // Tracks this member's read lease in any role: the timestamps echoed in frames, the grants that a leader
-// sends and those that a follower receives. All state is reset with each term. The arithmetic is in lease.ts.
+// sends and those that a follower receives. All state is reset with each term. The arithmetic is in
+// expiry.ts.
 
 import type { ConfState, Status } from '@skep/raft'
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
-import { raftMessageType, TimestampEchoes } from '../transport/frames/echo.ts'
-import { type Frame, RAFT_MESSAGE_FRAME, type RaftHeaderFields } from '../transport/frames/frame.ts'
-import { currentTenure, type LeaderTenure, leaderLeaseExpiryMs, NO_TENURE } from './lease.ts'
-import { FollowerLeaseGrants } from './lease-grants.ts'
+import { raftMessageType, TimestampEchoes } from '../../transport/frames/echo.ts'
+import { type Frame, RAFT_MESSAGE_FRAME, type RaftHeaderFields } from '../../transport/frames/frame.ts'
+import { currentTenure, type LeaderTenure, leaderLeaseExpiryMs, NO_TENURE } from './expiry.ts'
+import { FollowerLeaseGrants } from './grants.ts'
 
 export type LeaseInput = {
   readonly status: Status

@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { ClusterClock } from '../batches/cluster-clock.ts'
+import { ClusterClock } from '../../batches/cluster-clock.ts'
 import {
   currentTenure,
   followerLeaseExpiryMs,
   leaderLeaseExpiryMs,
   leaseDurationMs,
   NO_TENURE,
-} from './lease.ts'
+} from './expiry.ts'
 
 function confStateOf(voters: number[], votersOutgoing: number[] = []) {
   return {

@@ -1,7 +1,7 @@
 // Read leases of a follower or learner. The leader grants them, and each grant takes effect once its commit
 // index is applied. Grants do not outlive their term.
 
-import { followerLeaseExpiryMs, type LeaseGrant } from './lease.ts'
+import { followerLeaseExpiryMs, type LeaseGrant } from './expiry.ts'
 
 /**
  * Maximum number of lease grants that wait for their commit index to be applied. When the list is full, the
