@@ -17,9 +17,9 @@ import {
   staleCopyErrorFromHeartbeat,
 } from './directory/incarnations.ts'
 import { DiskStallHandler } from './disk-stall.ts'
-import { Candidacy } from './leadership/candidacy.ts'
 import { DiskHealth } from './leadership/disk-health.ts'
-import { LeaveJointGuard } from './leadership/joint-exit.ts'
+import { Candidacy } from './leadership/election/candidacy.ts'
+import { LeaveJointGuard } from './leadership/election/joint-exit.ts'
 import { leaseDurationMs } from './leadership/lease/expiry.ts'
 import { ReadLeaseTracker } from './leadership/lease/read-lease.ts'
 import {

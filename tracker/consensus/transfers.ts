@@ -4,8 +4,8 @@
 import type { Status } from '@skep/raft'
 import type { LeaderBatcher } from './batches/leader.ts'
 import type { DiskStallHandler } from './disk-stall.ts'
-import type { Candidacy } from './leadership/candidacy.ts'
 import type { DiskHealth } from './leadership/disk-health.ts'
+import type { Candidacy } from './leadership/election/candidacy.ts'
 import type { Connectivity, IgnoredVoters } from './leadership/links/connectivity.ts'
 import type { LinkMonitor } from './leadership/links/link-monitor.ts'
 import { timeUnitMs } from './leadership/links/link-record.ts'
@@ -223,7 +223,7 @@ export class LeadershipTransfers {
     // Changes wait while the target catches up, which takes a few round trips and writes.
     const writeMs = diskStallHandler.writeTimer.writeTimeMs(nowMs)
     const pauseMs = Math.min(timeoutMs, timeUnitMs(options.keepaliveMs) + 3 * writeMs)
-    // A restarted member ignores TimeoutNow for one election timeout (leadership/candidacy.ts).
+    // A restarted member ignores TimeoutNow for one election timeout (leadership/election/candidacy.ts).
     const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(targetId) ?? -Infinity) + timeoutMs)
     const transfer = new LeadershipTransfer(targetId, term, startAtMs, startAtMs + pauseMs)
     this.member.batcher.isPausedForTransfer = nowMs >= startAtMs

@@ -12,8 +12,8 @@ import {
   MSG_VOTE_RESP,
   messageInfo,
 } from '@skep/raft/message.ts'
-import type { Candidacy } from '../leadership/candidacy.ts'
-import type { LeaveJointGuard } from '../leadership/joint-exit.ts'
+import type { Candidacy } from '../leadership/election/candidacy.ts'
+import type { LeaveJointGuard } from '../leadership/election/joint-exit.ts'
 import { raftMessageType } from '../transport/frames/echo.ts'
 import type { EventLog } from './events.ts'
 import type { MemberOptions } from './options.ts'

@@ -1,7 +1,7 @@
 // Tracks which timestamps to echo to each member, and which of this member's timestamps were echoed
 // (docs/concepts/consistency.md, "Lease"). A follower echoes only appends and heartbeats, because the
-// leader's lease depends on the promise that it makes for them (leadership/candidacy.ts). Granting a vote
-// does not count, because the member may still vote in a later term.
+// leader's lease depends on the promise that it makes for them (leadership/election/candidacy.ts). Granting a
+// vote does not count, because the member may still vote in a later term.
 
 import { MSG_APP, MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { type Frame, RAFT_MESSAGE_FRAME } from './frame.ts'

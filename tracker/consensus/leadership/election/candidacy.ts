@@ -1,4 +1,4 @@
-// Decides when this member may vote and when it should campaign. Combines the timing rules in election.ts
+// Decides when this member may vote and when it should campaign. Combines the timing rules in timing.ts
 // with the member's state: the last leader, and the promise on which that leader's lease depends.
 
 import {
@@ -8,7 +8,7 @@ import {
   MSG_VOTE,
   messageInfo,
 } from '@skep/raft/message.ts'
-import { campaignRank, type ElectionTimeoutOptions, ElectionTimer } from './election.ts'
+import { campaignRank, type ElectionTimeoutOptions, ElectionTimer } from './timing.ts'
 
 /** After this many terms without a leader, the candidates are presumed to campaign at the same moments. */
 const MAX_LEADERLESS_TERMS = 6

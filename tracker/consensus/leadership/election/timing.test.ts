@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
-import { DiskHealth } from './disk-health.ts'
-import { campaignRank, ElectionTimer } from './election.ts'
-import { LeadershipTransfer } from './transfer.ts'
+import { DiskHealth } from '../disk-health.ts'
+import { LeadershipTransfer } from '../transfer.ts'
+import { campaignRank, ElectionTimer } from './timing.ts'
 
-test('the order and times of election campaigns match the cases in testdata/election.txt', async () => {
+test('the order and times of election campaigns match the cases in testdata/timing.txt', async () => {
   let election = new ElectionTimer({ tickMs: 100, electionTicks: 20 }, 0)
-  await runCases(new URL('testdata/election.txt', import.meta.url), (c) => {
+  await runCases(new URL('testdata/timing.txt', import.meta.url), (c) => {
     const voters = integersOption(c, 'voters')
     const at = integerOption(c, 'at', 0)
     switch (c.command) {
