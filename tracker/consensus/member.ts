@@ -16,8 +16,8 @@ import {
   IncarnationRejected,
   staleCopyErrorFromHeartbeat,
 } from './directory/incarnations.ts'
-import { DiskStallHandler } from './disk-stall.ts'
-import { DiskHealth } from './leadership/disk-health.ts'
+import { DiskHealth } from './leadership/disk/health.ts'
+import { DiskStallHandler } from './leadership/disk/stall.ts'
 import { Candidacy } from './leadership/election/candidacy.ts'
 import { LeaveJointGuard } from './leadership/election/joint-exit.ts'
 import { leaseDurationMs } from './leadership/lease/expiry.ts'

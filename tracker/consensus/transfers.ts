@@ -3,8 +3,8 @@
 
 import type { Status } from '@skep/raft'
 import type { LeaderBatcher } from './batches/leader.ts'
-import type { DiskStallHandler } from './disk-stall.ts'
-import type { DiskHealth } from './leadership/disk-health.ts'
+import type { DiskHealth } from './leadership/disk/health.ts'
+import type { DiskStallHandler } from './leadership/disk/stall.ts'
 import type { Candidacy } from './leadership/election/candidacy.ts'
 import type { Connectivity, IgnoredVoters } from './leadership/links/connectivity.ts'
 import type { LinkMonitor } from './leadership/links/link-monitor.ts'

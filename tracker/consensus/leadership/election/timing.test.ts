@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
-import { DiskHealth } from '../disk-health.ts'
+import { DiskHealth } from '../disk/health.ts'
 import { LeadershipTransfer } from '../transfer.ts'
 import { campaignRank, ElectionTimer } from './timing.ts'
 

@@ -13,7 +13,7 @@
 //   8   u64  first 64 bits of the cluster ID, big-endian; 0 if there is no cluster yet
 //   16  u64  sender's member ID (52 bits)
 //   24  u64  recipient's member ID
-//   32  u32  sender's write time in milliseconds (leadership/write-time.ts); 0 if it is unknown
+//   32  u32  sender's write time in milliseconds (leadership/disk/write-time.ts); 0 if it is unknown
 //   36  u32  age of the leader's lease in microseconds, rounded up; 2^32 - 1 if it has none
 //   40  u48  sender's term
 //   46  u48  leader's commit index

@@ -4,16 +4,16 @@
 // election starts. This class also decides whether a majority can write.
 
 import type { ConfState, Status } from '@skep/raft'
-import type { BatchForwarder } from './batches/forward.ts'
-import type { LeaderBatcher } from './batches/leader.ts'
-import type { DiskHealth } from './leadership/disk-health.ts'
-import type { LinkMonitor } from './leadership/links/link-monitor.ts'
-import { WriteTimer } from './leadership/write-time.ts'
-import type { EventLog } from './member/events.ts'
-import { type MemberOptions, TICKS_PER_HEARTBEAT } from './member/options.ts'
-import type { OutgoingMessages } from './member/outgoing.ts'
-import type { MemberContacts } from './member/peers.ts'
-import { encodeHeartbeat, encodeHeartbeatResponse } from './ready-loop/raft-message.ts'
+import type { BatchForwarder } from '../../batches/forward.ts'
+import type { LeaderBatcher } from '../../batches/leader.ts'
+import type { EventLog } from '../../member/events.ts'
+import { type MemberOptions, TICKS_PER_HEARTBEAT } from '../../member/options.ts'
+import type { OutgoingMessages } from '../../member/outgoing.ts'
+import type { MemberContacts } from '../../member/peers.ts'
+import { encodeHeartbeat, encodeHeartbeatResponse } from '../../ready-loop/raft-message.ts'
+import type { LinkMonitor } from '../links/link-monitor.ts'
+import type { DiskHealth } from './health.ts'
+import { WriteTimer } from './write-time.ts'
 
 /** After a write has taken this long, the messages of the Raft core count as held back. */
 const MAX_PROMPT_WRITE_MS = 100
