@@ -30,13 +30,13 @@ import {
 } from './leadership/links/connectivity.ts'
 import { LinkMonitor } from './leadership/links/link-monitor.ts'
 import { SETTLED_AFTER, timeUnitMs } from './leadership/links/link-record.ts'
+import { LeadershipTransfers, type TransferCause } from './leadership/transfer/controller.ts'
 import type { SnapshotRecord } from './log/log.ts'
 import { EventLog } from './member/events.ts'
 import { type MemberOptions, TICKS_PER_HEARTBEAT, TICKS_PER_KEEPALIVE } from './member/options.ts'
 import { MAX_EMPTY_APPEND_BYTES, OutgoingMessages } from './member/outgoing.ts'
 import { MemberContacts } from './member/peers.ts'
 import { ITERATION_AWAITS_WRITE, Replica } from './ready-loop/replica.ts'
-import { LeadershipTransfers, type TransferCause } from './transfers.ts'
 import { isEchoedByFollower, raftMessageType } from './transport/frames/echo.ts'
 import {
   BATCH_FRAME,

@@ -1,7 +1,7 @@
 // Handles a member whose disk is slow, hangs or fails. The member's Raft core is blocked until a write
 // succeeds, so this class sends the messages that need no persistence. A follower reports that it is alive. A
-// leader keeps sending heartbeats until it transfers leadership (transfers.ts), so that reads continue and no
-// election starts. This class also decides whether a majority can write.
+// leader keeps sending heartbeats until it transfers leadership (leadership/transfer/controller.ts), so that
+// reads continue and no election starts. This class also decides whether a majority can write.
 
 import type { ConfState, Status } from '@skep/raft'
 import type { BatchForwarder } from '../../batches/forward.ts'

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { integerOption, integersOption, runCases } from '@skep/testing/datadriven.ts'
 import { DiskHealth } from '../disk/health.ts'
-import { LeadershipTransfer } from '../transfer.ts'
+import { LeadershipTransfer } from '../transfer/attempt.ts'
 import { campaignRank, ElectionTimer } from './timing.ts'
 
 test('the order and times of election campaigns match the cases in testdata/timing.txt', async () => {

@@ -87,7 +87,7 @@ function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
  * delay that for a member that is unserved.
  *
  * It needs the other voter, because an election repairs nothing if all links are equally bad. A leader whose
- * links are only a little too slow is left to transfer-rules.ts, which can wait. Its own load may be the
+ * links are only a little too slow is left to transfer/rules.ts, which can wait. Its own load may be the
  * cause.
  *
  * If all links lose a tenth of their packets, a leader often looks cut off while the idle link between its

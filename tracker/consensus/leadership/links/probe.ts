@@ -34,7 +34,7 @@ export type LinkMeasurement = Parsed<typeof linkSchema>
 const handoverSchema = v.object({
   term: count,
   targetId: memberId,
-  /** The name of the rule or of the caller's cause (transfers.ts). */
+  /** The name of the rule or of the caller's cause (leadership/transfer/controller.ts). */
   kind: text,
   /** The same in words. */
   reason: v.pipe(text, v.maxLength(1000)),

@@ -1,16 +1,22 @@
 // The one owner of leadership transfers. It runs those that a caller requests and those that
-// leadership/transfer-rules.ts decides, and collects the facts for those rules.
+// rules.ts decides, and collects the facts for those rules.
 
 import type { Status } from '@skep/raft'
-import type { LeaderBatcher } from './batches/leader.ts'
-import type { DiskHealth } from './leadership/disk/health.ts'
-import type { DiskStallHandler } from './leadership/disk/stall.ts'
-import type { Candidacy } from './leadership/election/candidacy.ts'
-import type { Connectivity, IgnoredVoters } from './leadership/links/connectivity.ts'
-import type { LinkMonitor } from './leadership/links/link-monitor.ts'
-import { timeUnitMs } from './leadership/links/link-record.ts'
-import type { Handover } from './leadership/links/probe.ts'
-import { LeadershipTransfer } from './leadership/transfer.ts'
+import type { LeaderBatcher } from '../../batches/leader.ts'
+import type { EventLog } from '../../member/events.ts'
+import type { MemberOptions } from '../../member/options.ts'
+import type { OutgoingMessages } from '../../member/outgoing.ts'
+import type { MemberContacts } from '../../member/peers.ts'
+import { encodeTimeoutNow } from '../../ready-loop/raft-message.ts'
+import type { Replica } from '../../ready-loop/replica.ts'
+import type { DiskHealth } from '../disk/health.ts'
+import type { DiskStallHandler } from '../disk/stall.ts'
+import type { Candidacy } from '../election/candidacy.ts'
+import type { Connectivity, IgnoredVoters } from '../links/connectivity.ts'
+import type { LinkMonitor } from '../links/link-monitor.ts'
+import { timeUnitMs } from '../links/link-record.ts'
+import type { Handover } from '../links/probe.ts'
+import { LeadershipTransfer } from './attempt.ts'
 import {
   isDue,
   type LeaderView,
@@ -18,13 +24,7 @@ import {
   successorsOf,
   type TransferPlan,
   type TransferRule,
-} from './leadership/transfer-rules.ts'
-import type { EventLog } from './member/events.ts'
-import type { MemberOptions } from './member/options.ts'
-import type { OutgoingMessages } from './member/outgoing.ts'
-import type { MemberContacts } from './member/peers.ts'
-import { encodeTimeoutNow } from './ready-loop/raft-message.ts'
-import type { Replica } from './ready-loop/replica.ts'
+} from './rules.ts'
 
 /** Maximum number of entries by which an automatically chosen next leader may be behind. */
 const MAX_NEXT_LEADER_LAG_ENTRIES = 10_000

@@ -4,8 +4,8 @@
 // The waits here keep a fault that comes and goes from causing endless elections. They never keep a majority
 // unserved, because its members do not ask the leader (links/connectivity.ts).
 
-import { type Connectivity, priorityOf, reachesMajority } from './links/connectivity.ts'
-import type { LinkQuality } from './links/link-monitor.ts'
+import { type Connectivity, priorityOf, reachesMajority } from '../links/connectivity.ts'
+import type { LinkQuality } from '../links/link-monitor.ts'
 
 /** A link with heavy packet loss is sometimes good, but hardly ever for this long. */
 const CONFIRMATION_MS = 4000
