@@ -26,7 +26,6 @@ const WEBTORRENT_PACKAGE_JSON = {
     'hls.js': '1.7.5',
     'p2p-media-loader-hlsjs': '2.3.1',
     p2pt: '1.6.2',
-    'playwright-core': '1.66.0',
     webtorrent: '3.0.21',
   },
   // Use versions without install scripts. node-datachannel 0.32 downloads its binary, and ip-set 3 runs pnpm

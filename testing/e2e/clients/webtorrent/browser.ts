@@ -4,25 +4,7 @@ import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
-import { pathToFileURL } from 'node:url'
-import { launchOptions } from '@skep/testing/harness/chromium.ts'
-
-/** The subset of Playwright's API that is used here. The package is not a dependency of this project. */
-export type Page = {
-  goto(url: string): Promise<unknown>
-  addScriptTag(script: { type: 'module'; content: string }): Promise<unknown>
-  waitForFunction(expression: string): Promise<unknown>
-  evaluate<T>(expression: string): Promise<T>
-  on(event: 'console', then: (message: { text(): string }) => void): void
-  on(event: 'pageerror', then: (error: Error) => void): void
-  on(event: 'websocket', then: (socket: PageSocket) => void): void
-  close(): Promise<void>
-}
-type PageSocket = {
-  url(): string
-  on(event: 'framesent' | 'framereceived', then: (frame: { payload: string | Buffer }) => void): void
-}
-type Chromium = { launch(options: object): Promise<{ newPage(): Promise<Page>; close(): Promise<void> }> }
+import { openBrowser, type Page } from '@skep/testing/harness/playwright.ts'
 
 export type Browser = {
   /** Opens a page in a new profile, and waits until `script` has run. It can import the libraries by name. */
@@ -56,14 +38,12 @@ const PLAYLIST = [
 /** `packages` is the directory that contains node_modules. */
 export async function launchBrowser(packages: string): Promise<Browser> {
   const modules = join(packages, 'node_modules')
-  const playwright = pathToFileURL(join(modules, 'playwright-core', 'index.mjs'))
-  const { chromium } = (await import(playwright.href)) as { chromium: Chromium }
   const server = createServer(({ url = '' }, response) => {
     const [type, body] = contentOf(url, modules)
     response.setHeader('content-type', type).end(body)
   })
   await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
-  const browser = await chromium.launch(launchOptions())
+  const browser = await openBrowser()
   return {
     async open(name, script) {
       const page = await browser.newPage()

@@ -10,6 +10,7 @@ import { integerArgumentParser } from '@skep/runtime/command.ts'
 import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { buildNetwork } from '@skep/testing/harness/network.ts'
+import { installPlaywright } from '@skep/testing/harness/playwright.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import { treeAt } from '@skep/testing/harness/release.ts'
 import { afterSuite, HAS_NAME_PATTERN, NO_TIMEOUT, onFailure } from '@skep/testing/harness/scenarios.ts'
@@ -81,6 +82,7 @@ const { folder, options } = await enterSuite<Options>(command, {
   namespaces: 'required',
   async prepare() {
     await webTorrentPackages()
+    await installPlaywright()
     try {
       process.env.SKEP_E2E_CHROMIUM = findChromium()
     } catch (error) {

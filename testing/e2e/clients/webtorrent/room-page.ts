@@ -3,8 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
+import type { Page } from '@skep/testing/harness/playwright.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import type { Browser, Page } from './browser.ts'
+import type { Browser } from './browser.ts'
 
 const GUIDE = new URL('../../../../docs/operations/webtorrent.md', import.meta.url)
 const JOIN_TIMEOUT_MS = 60_000

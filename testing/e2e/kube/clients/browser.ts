@@ -2,7 +2,7 @@
 // the text that each step waits for. The second argument is the timeout of an action, in milliseconds.
 // Certificate errors are ignored here, and https-users.ts verifies certificates.
 
-import { openBrowser } from '../../tracker/services/browser.ts'
+import { openBrowser } from '@skep/testing/harness/playwright.ts'
 
 export type BrowserStep = {
   readonly url: string

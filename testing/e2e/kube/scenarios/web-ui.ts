@@ -2,8 +2,8 @@
 // port, with a token created as the chart's notes describe.
 
 import { findChromium } from '@skep/testing/harness/chromium.ts'
+import { installPlaywright } from '@skep/testing/harness/playwright.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import { installNpmPackages } from '../../tracker/services/install.ts'
 import type { BrowserStep } from '../clients/browser.ts'
 import { runCtl } from './certificates.ts'
 import { getLeaderPod, getPodNode, type Scenario, type ScenarioContext, scaledTimeout } from './context.ts'
@@ -16,7 +16,7 @@ const BROWSER_TIMEOUT_MS = 60_000
 export async function runInBrowser(context: ScenarioContext, steps: readonly BrowserStep[]): Promise<void> {
   // External hosts can reach only the cluster, so install the browser and its packages from here first.
   findChromium()
-  await installNpmPackages()
+  await installPlaywright()
   const { outside, env } = context.target.lab!
   const timeoutMs = scaledTimeout(BROWSER_TIMEOUT_MS)
   const command = [...outside, process.execPath, BROWSER_SCRIPT, JSON.stringify(steps), `${timeoutMs / 2}`]

@@ -5,45 +5,10 @@
 import { readFileSync } from 'node:fs'
 import { stripTypeScriptTypes } from 'node:module'
 import { join } from 'node:path'
-import { fileURLToPath, pathToFileURL } from 'node:url'
-import { launchOptions } from '@skep/testing/harness/chromium.ts'
+import { fileURLToPath } from 'node:url'
+import type { Browser } from '@skep/testing/harness/playwright.ts'
 import type { StepResult } from './conformance.ts'
 import { installNpmPackages } from './install.ts'
-
-/** The subset of Playwright's types that is used here. Playwright is not a dependency of this repository. */
-type Route = {
-  fulfill(response: { contentType: string; body: string }): Promise<void>
-  request(): { url(): string }
-}
-type Locator = {
-  fill(text: string): Promise<void>
-  click(): Promise<void>
-  waitFor(): Promise<void>
-  textContent(): Promise<string | null>
-}
-type Page = {
-  setDefaultTimeout(milliseconds: number): void
-  goto(url: string): Promise<unknown>
-  evaluate<T>(code: string): Promise<T>
-  getByLabel(text: string): Locator
-  getByRole(role: string, options?: { name: string }): Locator
-  getByText(text: string | RegExp): Locator
-  on(event: 'pageerror', take: (error: Error) => void): void
-  close(): Promise<void>
-}
-type Context = {
-  newPage(): Promise<Page>
-  route(pattern: string, serve: (route: Route) => Promise<void>): Promise<void>
-}
-type Browser = { newContext(options?: object): Promise<Context>; close(): Promise<void> }
-
-export async function openBrowser(): Promise<Browser> {
-  const driver = join(await installNpmPackages(), 'node_modules/playwright-core/index.mjs')
-  const { chromium: kind } = (await import(pathToFileURL(driver).href)) as {
-    chromium: { launch(options: object): Promise<Browser> }
-  }
-  return await kind.launch(launchOptions())
-}
 
 /** Returns the URL path at which the test page loads a module: `/e2e` followed by its file path. */
 function moduleUrlPath(specifier: string, from?: string): string {

@@ -1,5 +1,5 @@
-// Installs the third-party clients for the API tests: Connect-Web, Playwright and grpcio go into the tool
-// cache. Each function throws if its tool cannot be installed.
+// Installs the third-party clients for the API tests: Connect-Web and grpcio go into the tool cache.
+// Each function throws if its tool cannot be installed.
 
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 
-const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.2.0', 'playwright-core@1.64.1']
+const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.2.0']
 const PINNED_PYPI_PACKAGES = ['grpcio==1.86.0', 'grpcio-status==1.86.0', 'grpcio-tools==1.86.0']
 /** Timeout for an installation, in case the registry is unreachable. */
 const INSTALL_TIMEOUT_MS = 180_000

@@ -8,8 +8,9 @@ import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, type TestContext, test } from 'node:test'
 import { promisify } from 'node:util'
+import { type Browser, openBrowser } from '@skep/testing/harness/playwright.ts'
 import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { openBrowser, testApiInBrowser, testCrossOrigin } from './browser.ts'
+import { testApiInBrowser, testCrossOrigin } from './browser.ts'
 import { testClusterApi } from './cluster.ts'
 import { testCommands } from './commands.ts'
 import type { StepResult } from './conformance.ts'
@@ -34,7 +35,7 @@ async function reportSteps(t: TestContext, steps: readonly StepResult[]): Promis
 describe('Node.js', () => testApiInNode(served))
 
 describe('browser', () => {
-  let browser: Awaited<ReturnType<typeof openBrowser>>
+  let browser: Browser
   before(async () => {
     browser = await openBrowser()
   })
