@@ -67,13 +67,12 @@ function isProduct(path: string): boolean {
 const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]) => boolean> = {
   'the libraries import no other workspace': ({ from, to }) =>
     /^lib\/\w+\/(?!sim\/)/.test(from) && workspaceOf(to) !== workspaceOf(from),
-  'the programs do not import each other by relative path': ({ from, to }) =>
+  'the programs do not import each other': ({ from, to }) =>
     /^(agent|load|operator|pwa|tracker)\//.test(from) &&
     /^(agent|load|operator|tracker)\//.test(to) &&
     workspaceOf(to) !== workspaceOf(from) &&
-    !/^(load\/bench|load\/k6\/runner|pwa\/e2e)\//.test(from),
-  'product code imports no test code': ({ from, to }) =>
-    isProduct(from) && /\.test\.ts$|\/(fixtures|test)\//.test(to),
+    !/^(load\/bench|load\/k6\/runner|\w+\/e2e)\//.test(from),
+  'product code imports no test code': ({ from, to }) => isProduct(from) && /\.test\.ts$|\/(e2e|fixtures|test)\//.test(to),
   'only the entry points import cli/': ({ from, to }) =>
     to.startsWith('cli/') && !from.startsWith('cli/') && from !== 'skep.ts',
   'pure code imports only pure code': ({ from, to }) =>
@@ -106,8 +105,7 @@ for (const [program, layers] of Object.entries(LAYERS))
   test(`imports point down the layers of ${program}/`, () => {
     const layerOf = (path: string): number => layers.indexOf(path.split('/')[1]!)
     const inside = importEdges.filter(
-      ({ from, to }) =>
-        workspaceOf(from) === program && workspaceOf(to) === program && !from.includes('/sim/'),
+      ({ from, to }) => workspaceOf(from) === program && workspaceOf(to) === program && isProduct(from),
     )
     assert.deepEqual(
       inside.filter(({ from, to }) => layerOf(from) === -1 || layerOf(to) < layerOf(from)),
@@ -191,7 +189,7 @@ for (const [rule, violation] of [
 // A suite exits as soon as the tests declared so far have ended.
 test('no suite has a top-level await after its first test', () => {
   const lateAwait = /^(const \w+ = | {2})?(test|describe|setupTest)\([\s\S]*^(const .*)?await /m
-  const suites = sourceFiles.filter(({ path }) => /^testing\/e2e\/.*main\.ts$/.test(path))
+  const suites = sourceFiles.filter(({ path }) => /^(?!pwa)\w+\/e2e\/.*main\.ts$/.test(path))
   assert.deepEqual(
     suites
       .filter(({ text }) => lateAwait.test(text.slice(text.indexOf('await enterSuite'))))

@@ -14,7 +14,7 @@ test('every listed program exists, and every suite in the tree is listed', () =>
     .flatMap((suites) => Object.values(suites))
     .flatMap(([, ...commands]) => commands.map((command) => command.split(' ').at(-1)!))
   for (const path of listed) assert.ok(existsSync(join(ROOT, path)), `${path} does not exist`)
-  for (const path of globSync('{testing/e2e/**,load/bench/*}/main.ts', { cwd: ROOT }))
+  for (const path of globSync('{*/e2e/**,load/bench/*}/main.ts', { cwd: ROOT }))
     assert.ok(listed.includes(path.replaceAll('\\', '/')), `${path} is not listed`)
 })
 
