@@ -12,8 +12,8 @@ import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/t
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
-import { hasContent } from '../clients/drivers/pairs.ts'
-import { type Client, startClient } from '../clients/drivers/programs.ts'
+import { hasContent } from '../../harness/clients/pairs.ts'
+import { type Client, startClient } from '../../harness/clients/programs.ts'
 
 export const UDP_PORT = 6969
 export const TRACKER_URL = `udp://${HUB_IPV4_ADDRESS}:${UDP_PORT}/announce`

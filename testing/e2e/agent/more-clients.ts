@@ -15,7 +15,7 @@ import {
   type ClientTask,
   configureTransmission,
   libtorrentCommand,
-} from '../clients/drivers/programs.ts'
+} from '../../harness/clients/programs.ts'
 
 const WEBTORRENT_SCRIPT = join(import.meta.dirname, '../../../load/bench/agent/webtorrent-peer.ts')
 /** Holds the installed clients as JSON, so that the suite still knows them inside its namespace. */

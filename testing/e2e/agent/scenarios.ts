@@ -1,6 +1,6 @@
 // Lists the scenarios of `npm run e2e -- agent` in execution order.
 
-import { CLIENTS, type Client } from '../clients/drivers/programs.ts'
+import { CLIENTS, type Client } from '../../harness/clients/programs.ts'
 import { interopScenarios } from './clients.ts'
 import { CONTROL_SCENARIOS } from './control.ts'
 import { DISCOVERY_SCENARIOS } from './discovery.ts'

@@ -10,7 +10,7 @@ import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { encodeDiscovered } from '@skep/wire/tracker/discovery.ts'
-import { SHORT_INTERVAL_FLAGS, transfer } from './drivers/pairs.ts'
+import { SHORT_INTERVAL_FLAGS, transfer } from '../../harness/clients/pairs.ts'
 import { type Part, useCluster } from './part.ts'
 
 const REPLICA_COUNT = 2

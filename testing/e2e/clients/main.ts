@@ -11,8 +11,7 @@ import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { trackerStats } from '@skep/testing/harness/tracker.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
-import { hostsNeeded, testClusterFaults } from './cluster.ts'
-import { installClients } from './drivers/install.ts'
+import { installClients } from '../../harness/clients/install.ts'
 import {
   HTTP_PORT,
   IPV6_TRACKER_HOSTNAME,
@@ -21,8 +20,9 @@ import {
   runPair,
   startClientTracker,
   UDP_PORT,
-} from './drivers/pairs.ts'
-import { availableClients } from './drivers/programs.ts'
+} from '../../harness/clients/pairs.ts'
+import { availableClients } from '../../harness/clients/programs.ts'
+import { hostsNeeded, testClusterFaults } from './cluster.ts'
 import { LAN_HOST_COUNT, testLan } from './lan.ts'
 import { MATRIX_HOST_COUNT, testFailureMatrix } from './matrix.ts'
 import { borrowHostPair, type Part } from './part.ts'

@@ -14,12 +14,12 @@ import { print } from '@skep/testing/harness/suite.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { aria2 } from './drivers/aria2.ts'
-import type { AnnounceStatus, ClientDriver, ClientInstance } from './drivers/driver.ts'
-import { libtorrent } from './drivers/libtorrent.ts'
-import { qbittorrent } from './drivers/qbittorrent.ts'
-import { rtorrent } from './drivers/rtorrent.ts'
-import { transmission } from './drivers/transmission.ts'
+import { aria2 } from '../../harness/clients/aria2.ts'
+import type { AnnounceStatus, ClientDriver, ClientInstance } from '../../harness/clients/driver.ts'
+import { libtorrent } from '../../harness/clients/libtorrent.ts'
+import { qbittorrent } from '../../harness/clients/qbittorrent.ts'
+import { rtorrent } from '../../harness/clients/rtorrent.ts'
+import { transmission } from '../../harness/clients/transmission.ts'
 import {
   type ClientName,
   EXPECTED_REACTIONS,

@@ -3,8 +3,8 @@
 import { after, before, type TestContext } from 'node:test'
 import { type LaunchOptions, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { ClientGroup } from './drivers/group.ts'
-import type { Client } from './drivers/programs.ts'
+import { ClientGroup } from '../../harness/clients/group.ts'
+import type { Client } from '../../harness/clients/programs.ts'
 
 export type Part = {
   /** The installed clients. */

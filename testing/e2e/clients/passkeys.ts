@@ -13,9 +13,9 @@ import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/t
 import { until } from '@skep/testing/harness/wait.ts'
 import { type CountsByProtocol, totalOf } from '@skep/tracker/announce/counts.ts'
 import { percentEncode, strictAnnounceReply, strictScrapeReply } from '@skep/wire/tracker/http-tracker.ts'
-import type { ClientGroup } from './drivers/group.ts'
-import { HTTP_PORT, hasContent, UDP_PORT } from './drivers/pairs.ts'
-import type { Client } from './drivers/programs.ts'
+import type { ClientGroup } from '../../harness/clients/group.ts'
+import { HTTP_PORT, hasContent, UDP_PORT } from '../../harness/clients/pairs.ts'
+import type { Client } from '../../harness/clients/programs.ts'
 import { type Part, useCluster } from './part.ts'
 import { announcePath } from './probe.ts'
 

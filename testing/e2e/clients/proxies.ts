@@ -24,8 +24,8 @@ import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import { strictAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import { encodeRequest } from '@skep/wire/tracker/udp-tracker.ts'
 import { WebSocket } from 'ws'
-import { HTTP_PORT, SHORT_INTERVAL_FLAGS, transfer, UDP_PORT } from './drivers/pairs.ts'
-import type { Client } from './drivers/programs.ts'
+import { HTTP_PORT, SHORT_INTERVAL_FLAGS, transfer, UDP_PORT } from '../../harness/clients/pairs.ts'
+import type { Client } from '../../harness/clients/programs.ts'
 import { borrowHostPair, type Part } from './part.ts'
 
 const TIMEOUT_MS = 60_000

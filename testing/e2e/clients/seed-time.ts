@@ -16,7 +16,7 @@ import { summarize } from '@skep/testing/harness/scenarios.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { ReadTransfersResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type Client, libtorrent, startClient } from './drivers/programs.ts'
+import { type Client, libtorrent, startClient } from '../../harness/clients/programs.ts'
 import { type Part, useCluster } from './part.ts'
 
 const CLIENT_NAMES = ['transmission', 'libtorrent']

@@ -9,8 +9,8 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { type Program, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 import { type Content, makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { hasContent } from '../../clients/drivers/pairs.ts'
-import { CLIENTS, type Client } from '../../clients/drivers/programs.ts'
+import { hasContent } from '../../../harness/clients/pairs.ts'
+import { CLIENTS, type Client } from '../../../harness/clients/programs.ts'
 import { HOST, httpScrape, TIMEOUT_MS } from './clients.ts'
 
 const CONTENT_BYTES = 4 << 20
