@@ -21,7 +21,7 @@ import {
 } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type KubeTools, requireKubeTools } from '@skep/testing/tools/kube.ts'
-import { serversFolder } from '../cluster/servers.ts'
+import { serversFolder } from '../../../harness/kube/servers.ts'
 
 const execFileAsync = promisify(execFile)
 const START_TIMEOUT_MS = 180_000

@@ -3,7 +3,7 @@
 
 import { describe } from 'node:test'
 import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { buildServers } from '../cluster/servers.ts'
+import { buildServers } from '../../../harness/kube/servers.ts'
 
 await enterSuite(
   suiteCommand(

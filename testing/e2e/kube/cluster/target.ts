@@ -1,5 +1,6 @@
-// Selects the Kubernetes cluster for the scenarios: the local test cluster of lab.ts, or the cluster in
-// KUBECONFIG. On an external cluster, scenarios that need control of the nodes are skipped and listed.
+// Selects the Kubernetes cluster for the scenarios: the local test cluster of harness/kube/lab.ts, or the
+// cluster in KUBECONFIG. On an external cluster, scenarios that need control of the nodes are skipped and
+// listed.
 
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -10,11 +11,11 @@ import { type CommandResult, runProgram } from '@skep/testing/harness/processes.
 import { THIS_TREE } from '@skep/testing/harness/release.ts'
 import { findKubeTools } from '@skep/testing/tools/kube.ts'
 import { buildImage, type ImageOptions } from '../../../../tools/release/image.ts'
+import { type Api, openApi } from '../../../harness/kube/api.ts'
+import { type Lab, labAt, startLab } from '../../../harness/kube/lab.ts'
+import { buildServers } from '../../../harness/kube/servers.ts'
 import { buildNextReleaseBundle, NEXT_RELEASE_VERSION } from '../../cluster/upgrade/next-release.ts'
 import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
-import { type Api, openApi } from './api.ts'
-import { type Lab, labAt, startLab } from './lab.ts'
-import { buildServers } from './servers.ts'
 
 /** The image repository and the tags under test. Each tag is a version number. */
 export type Images = {

@@ -4,8 +4,8 @@
 // address, which also outlives nodes. The outage duration is reported but not asserted.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { Lab } from '../../../harness/kube/lab.ts'
 import { startUdpProbe } from '../clients/udp-probe.ts'
-import type { Lab } from '../cluster/lab.ts'
 import {
   CLUSTER_NAME,
   getLeaderPod,

@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { fetchK6, findK6 } from '@skep/testing/tools/k6.ts'
-import { packProgram } from '../cluster/servers.ts'
+import { packProgram } from '../../../harness/kube/servers.ts'
 import {
   CLUSTER_NAME,
   measureEvent,

@@ -3,8 +3,8 @@
 // clusters afterwards.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import { KubeApiError } from '../../../harness/kube/api.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
-import { KubeApiError } from '../cluster/api.ts'
 import { REQUIRED_LABELS } from '../cluster/managed.ts'
 import {
   findCondition,

@@ -1,5 +1,5 @@
 // Wrapper for the local Kubernetes test cluster in lab.sh. Starts the cluster, runs commands in it, injects
-// node faults and tears it down. All operations have timeouts. `node testing/e2e/kube/cluster/lab.ts up`
+// node faults and tears it down. All operations have timeouts. `node testing/harness/kube/lab.ts up`
 // leaves a cluster running for manual work.
 
 import { spawnSync } from 'node:child_process'
@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import { buildImage } from '../../../../tools/release/image.ts'
+import { buildImage } from '../../../tools/release/image.ts'
 import { buildServers } from './servers.ts'
 
 const LAB_SCRIPT = join(import.meta.dirname, 'lab.sh')
@@ -103,7 +103,7 @@ export async function startLab(
   return lab
 }
 
-const HELP = `node testing/e2e/kube/cluster/lab.ts up [--nodes 3] [--state FOLDER] | down [--state FOLDER] | image [--state FOLDER]
+const HELP = `node testing/harness/kube/lab.ts up [--nodes 3] [--state FOLDER] | down [--state FOLDER] | image [--state FOLDER]
 
   up     Start a cluster for manual tests, with the image of this checkout as localhost/skep:dev.
   image  Rebuild and load the image after a change.

@@ -10,8 +10,8 @@ import { cacheFolder, getOrCreateCachedFolder, keyOf } from '@skep/testing/tools
 import { fetchPrograms } from '@skep/testing/tools/conda.ts'
 import { findKubeTools, KUBE_PACKAGES } from '@skep/testing/tools/kube.ts'
 import { installPackages } from '@skep/testing/tools/packages.ts'
-import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../../tools/release/archive.ts'
-import { findSharedLibraries } from '../../../../tools/release/image.ts'
+import { type Entry, fileEntry, type ImageConfig, writeImage } from '../../../tools/release/archive.ts'
+import { findSharedLibraries } from '../../../tools/release/image.ts'
 
 /** conda-forge packages, pinned to the newest versions available there. */
 const CONDA_PACKAGES = ['kubernetes-server=1.34.3', 'kubernetes-node=1.34.3', 'etcd=3.4.16', 'coredns=1.8.4']
