@@ -1,5 +1,6 @@
-// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from this tree to next-release.ts, one replica
-// at a time and under client load. It tests rollback for as long as that is supported.
+// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from this tree to
+// harness/upgrade/next-release.ts, one replica at a time and under client load. It tests rollback for as long
+// as that is supported.
 
 import { test } from 'node:test'
 import { formatTable } from '@skep/load/stats/table.ts'
@@ -13,7 +14,7 @@ import {
   seedOption,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
-import { installNextRelease } from './next-release.ts'
+import { installNextRelease } from '../../../harness/upgrade/next-release.ts'
 import { runUpgrade } from './steps.ts'
 
 /** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */

@@ -14,7 +14,7 @@ import { buildImage, type ImageOptions } from '../../../../tools/release/image.t
 import { type Api, openApi } from '../../../harness/kube/api.ts'
 import { type Lab, labAt, startLab } from '../../../harness/kube/lab.ts'
 import { buildServers } from '../../../harness/kube/servers.ts'
-import { buildNextReleaseBundle, NEXT_RELEASE_VERSION } from '../../cluster/upgrade/next-release.ts'
+import { buildNextReleaseBundle, NEXT_RELEASE_VERSION } from '../../../harness/upgrade/next-release.ts'
 import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
 
 /** The image repository and the tags under test. Each tag is a version number. */

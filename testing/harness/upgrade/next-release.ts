@@ -7,10 +7,10 @@ import { join } from 'node:path'
 import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import { NEXT_CLUSTER_VERSION } from '@skep/tracker/sim/next-version.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
-import { applicationFiles } from '../../../../tools/release/application.ts'
-import { inFolder, withParentFolders, writeTar } from '../../../../tools/release/archive.ts'
-import { buildReleaseBundle, type ReleaseBundle } from '../../../../tools/release/bundle.ts'
-import { standaloneFiles } from '../../../../tools/release/platform.ts'
+import { applicationFiles } from '../../../tools/release/application.ts'
+import { inFolder, withParentFolders, writeTar } from '../../../tools/release/archive.ts'
+import { buildReleaseBundle, type ReleaseBundle } from '../../../tools/release/bundle.ts'
+import { standaloneFiles } from '../../../tools/release/platform.ts'
 
 const [major, minor] = THIS_TREE.version.split('.')
 export const NEXT_RELEASE_VERSION = `${major}.${Number(minor) + 1}.0`
