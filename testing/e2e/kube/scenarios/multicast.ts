@@ -9,7 +9,7 @@ import {
   type GroupClientProcess,
   type GroupReport,
   startGroupClient,
-} from '../../tracker/lan/multicast-client.ts'
+} from '../../../harness/multicast-client.ts'
 import {
   CLUSTER_NAME,
   findCondition,

@@ -15,7 +15,11 @@ import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { type GroupClientProcess, type GroupReport, startGroupClient } from './multicast-client.ts'
+import {
+  type GroupClientProcess,
+  type GroupReport,
+  startGroupClient,
+} from '../../../harness/multicast-client.ts'
 
 const IPV4_MULTICAST_GROUP = '239.192.69.69:5556'
 const IPV6_MULTICAST_GROUP = '[ff15::efc0:4545]:5556'
