@@ -19,7 +19,6 @@ import {
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { profileTargets } from '../agent/import/fuzz-targets.ts'
 import { shardLinkTarget } from './shard-links.ts'
 import { fuzzSocket } from './socket.ts'
 import { backupFileTarget } from './targets/backup-file.ts'
@@ -39,6 +38,7 @@ import {
   proxyHeaderTarget,
 } from './targets/parsers.ts'
 import { peerTargets } from './targets/peers.ts'
+import { profileTargets } from './targets/profiles.ts'
 import { restoreChunkTarget } from './targets/restore-chunks.ts'
 import { rpcTargets } from './targets/rpc.ts'
 import { torrentTargets } from './targets/torrents.ts'
