@@ -10,7 +10,7 @@ type Suite = readonly [description: string, ...commands: string[]]
 
 export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> = {
   e2e: {
-    agent: ['The agent against other BitTorrent clients', 'testing/e2e/agent/main.ts'],
+    agent: ['The agent against other BitTorrent clients', 'agent/e2e/main.ts'],
     clients: ['Third-party BitTorrent clients against the tracker', 'testing/e2e/clients/main.ts'],
     cluster: ['Real clusters under load and injected faults', 'testing/e2e/cluster/main.ts'],
     compose: ['The commands of the Docker guide on a Docker daemon', 'testing/e2e/compose/main.ts'],
@@ -19,26 +19,23 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'Tracker recovery after kill -9, full disks and damaged files',
       'testing/e2e/tracker/crash/main.ts',
     ],
-    'crash-agent': ['Agent recovery after kill -9, and file ownership', 'testing/e2e/agent/crash/main.ts'],
+    'crash-agent': ['Agent recovery after kill -9, and file ownership', 'agent/e2e/crash/main.ts'],
     fuzz: ['All parsers and a real socket, with malformed input', 'testing/e2e/fuzz/main.ts'],
-    hostile: ['The agent against malicious peers', 'testing/e2e/agent/hostile/main.ts'],
-    import: ["The agent's import from qBittorrent and Transmission", 'testing/e2e/agent/import/main.ts'],
+    hostile: ['The agent against malicious peers', 'agent/e2e/hostile/main.ts'],
+    import: ["The agent's import from qBittorrent and Transmission", 'agent/e2e/import/main.ts'],
     kube: ['The operator, chart and image on a real Kubernetes cluster', 'testing/e2e/kube/main.ts'],
     'kube-api': ['The chart, CRDs and operator against a real API server', 'testing/e2e/kube/api/main.ts'],
     lan: ['Multicast discovery and failover', 'testing/e2e/tracker/lan/main.ts'],
     links: ['Real clusters on slow, lossy and stuck links', 'testing/e2e/cluster/links/main.ts'],
     platforms: ['The npm package under Wine, on arm64, Bun and Deno', 'testing/e2e/platforms/main.ts'],
-    'port-mapping': ['The agent behind a router with miniupnpd', 'testing/e2e/agent/port-mapping/main.ts'],
+    'port-mapping': ['The agent behind a router with miniupnpd', 'agent/e2e/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],
     'pwa-faults': ['What the web UI says when its agent or network fails', 'pwa/e2e/faults/main.ts'],
     publish: [
       'A rehearsal of the release workflow, with registries on loopback',
       'testing/e2e/publish/main.ts',
     ],
-    qbittorrent: [
-      "The agent's qBittorrent Web API, beside qBittorrent",
-      'testing/e2e/agent/qbittorrent/main.ts',
-    ],
+    qbittorrent: ["The agent's qBittorrent Web API, beside qBittorrent", 'agent/e2e/qbittorrent/main.ts'],
     release: [
       'The artifacts of a release, installed and started without privileges',
       'testing/e2e/release/main.ts',
@@ -48,10 +45,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'Adding and removing shards under load, and every front end across shards',
       'testing/e2e/cluster/shards/main.ts',
     ],
-    share: ['skep share against real clients on a LAN', 'testing/e2e/agent/share/main.ts'],
+    share: ['skep share against real clients on a LAN', 'agent/e2e/share/main.ts'],
     'state-faults': [
       'The agent with a damaged, slow or failing state database',
-      'testing/e2e/agent/state-faults/main.ts',
+      'agent/e2e/state-faults/main.ts',
     ],
     upgrade: ['Rolling upgrade and rollback', 'testing/e2e/cluster/upgrade/main.ts'],
     websockets: [

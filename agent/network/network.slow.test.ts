@@ -1,5 +1,5 @@
 // Tests the listen port command, the blocklist and the proxy's error paths on loopback. The scenarios in
-// testing/e2e/agent/vpn.ts test `--bind-interface` and a real proxy with packet captures.
+// agent/e2e/vpn.ts test `--bind-interface` and a real proxy with packet captures.
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'

@@ -1,4 +1,4 @@
-// Tests which files the `import` command trusts and takes over. testing/e2e/agent/import tests the profiles
+// Tests which files the `import` command trusts and takes over. agent/e2e/import tests the profiles
 // of real clients.
 
 import assert from 'node:assert/strict'

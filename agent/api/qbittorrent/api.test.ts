@@ -1,5 +1,5 @@
 // Tests the qBittorrent Web API of a running agent: access control, partial updates, and the requests that
-// must fail instead of reporting success. testing/e2e/agent/qbittorrent/ compares it with qBittorrent.
+// must fail instead of reporting success. agent/e2e/qbittorrent/ compares it with qBittorrent.
 
 import assert from 'node:assert/strict'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
