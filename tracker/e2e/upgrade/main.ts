@@ -14,7 +14,7 @@ import {
   seedOption,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
-import { installNextRelease } from '../../../harness/upgrade/next-release.ts'
+import { installNextRelease } from '@skep/testing/harness/upgrade/next-release.ts'
 import { runUpgrade } from './steps.ts'
 
 /** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */

@@ -7,7 +7,7 @@ import type { Page } from '@skep/testing/harness/playwright.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { Browser } from './browser.ts'
 
-const GUIDE = new URL('../../../../docs/operations/webtorrent.md', import.meta.url)
+const GUIDE = new URL('../../../docs/operations/webtorrent.md', import.meta.url)
 const JOIN_TIMEOUT_MS = 60_000
 
 /** Each script joins the room `lobby`, and sets `hasData` when data arrives from another page. */

@@ -51,7 +51,7 @@ test('Python', async (t) => {
   const program = await preparePython()
   const stubs = join(folder, 'stubs')
   mkdirSync(stubs)
-  const root = join(import.meta.dirname, '../../../../lib/wire/proto')
+  const root = join(import.meta.dirname, '../../../lib/wire/proto')
   const files = ['skep/tracker/v1/tracker.proto', 'buf/validate/validate.proto']
   const run = async (...args: string[]): Promise<string> =>
     (await promisify(execFile)(program, args, { timeout: PYTHON_TIMEOUT_MS })).stdout

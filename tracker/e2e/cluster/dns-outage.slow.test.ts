@@ -13,6 +13,7 @@ import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { writeNetworkKey } from '@skep/testing/harness/tracker.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
+import dnsPacket from 'dns-packet'
 import {
   announcePath,
   createTempDir,
@@ -22,8 +23,7 @@ import {
   type LogLine,
   type SkepProcess,
   spawnSkep,
-} from '@skep/tracker/test/fixtures/process.ts'
-import dnsPacket from 'dns-packet'
+} from '../../test/fixtures/process.ts'
 
 const SKIP = { skip: !canCreateNamespaces() && 'root: needed to replace /etc/resolv.conf' }
 const WAIT_MS = 60_000

@@ -7,7 +7,7 @@ import { spawnProgram, type WatchedProcess } from '@skep/testing/harness/process
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import type { RunningTracker } from './trackers.ts'
 
-const TORRENT_PATH = join(import.meta.dirname, '../../../../lib/wire/testdata/metainfo/hybrid.torrent')
+const TORRENT_PATH = join(import.meta.dirname, '../../../lib/wire/testdata/metainfo/hybrid.torrent')
 const INFO_HASHES = ['da73a8f4d48a0715d53ee350e3fa3e15bb2113f9', '21bb7626714f8633cc25413e9ec37450789536ad']
 
 export function spawnSkep(...args: readonly string[]): WatchedProcess {

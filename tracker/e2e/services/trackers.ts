@@ -6,7 +6,7 @@ import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import { deriveListingToken } from '@skep/tracker/admin/keys/network-key.ts'
+import { deriveListingToken } from '../../admin/keys/network-key.ts'
 
 const READY_TIMEOUT_MS = 60_000
 

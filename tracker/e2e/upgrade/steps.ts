@@ -16,8 +16,8 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '@skep/tracker/sim/next-version.ts'
-import { removeMember, waitForMemberReady } from '../faults.ts'
+import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '../../sim/next-version.ts'
+import { removeMember, waitForMemberReady } from '../cluster/faults.ts'
 
 const TORRENT_COUNT = 200
 /** Number of announces acknowledged before each step, so that the step has new data to lose. */

@@ -4,11 +4,11 @@
 
 import { test } from 'node:test'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
+import { installClients } from '@skep/testing/harness/clients/install.ts'
+import { availableClients } from '@skep/testing/harness/clients/programs.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { afterSuite, HAS_NAME_PATTERN, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, print, seedOption, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { installClients } from '../../../harness/clients/install.ts'
-import { availableClients } from '../../../harness/clients/programs.ts'
 import * as frontEnds from './front-ends.ts'
 import { Resharding } from './resharding.ts'
 import { DOWNLOAD_CLIENTS, downloadDuringMigration, runK6 } from './third-party.ts'

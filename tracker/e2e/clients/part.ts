@@ -1,10 +1,10 @@
 // What each part of the suite receives, and the cluster that most parts start.
 
 import { after, before, type TestContext } from 'node:test'
+import { ClientGroup } from '@skep/testing/harness/clients/group.ts'
+import type { Client } from '@skep/testing/harness/clients/programs.ts'
 import { type LaunchOptions, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
-import { ClientGroup } from '../../harness/clients/group.ts'
-import type { Client } from '../../harness/clients/programs.ts'
 
 export type Part = {
   /** The installed clients. */
