@@ -2,8 +2,8 @@
 // tests that need them.
 
 import { describe } from 'node:test'
+import { buildServers } from '@skep/testing/harness/kube/servers.ts'
 import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { buildServers } from '../../../harness/kube/servers.ts'
 
 await enterSuite(
   suiteCommand(

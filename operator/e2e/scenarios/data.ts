@@ -3,7 +3,7 @@
 // clusters afterwards.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { KubeApiError } from '../../../harness/kube/api.ts'
+import { KubeApiError } from '@skep/testing/harness/kube/api.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import { REQUIRED_LABELS } from '../cluster/managed.ts'
 import {

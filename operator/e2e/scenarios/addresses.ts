@@ -4,7 +4,7 @@
 // address, which also outlives nodes. The outage duration is reported but not asserted.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Lab } from '../../../harness/kube/lab.ts'
+import type { Lab } from '@skep/testing/harness/kube/lab.ts'
 import { startUdpProbe } from '../clients/udp-probe.ts'
 import {
   CLUSTER_NAME,

@@ -6,8 +6,8 @@ import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
-import { CHART_DIR, ROOT } from '../../../../tools/chart/generate.ts'
-import { renderChart } from '../../../../tools/chart/manifests.ts'
+import { CHART_DIR, ROOT } from '../../../tools/chart/generate.ts'
+import { renderChart } from '../../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
 const CUSTOM_RESOURCE_KINDS: Readonly<Record<string, { kind: string; plural: string }>> = {

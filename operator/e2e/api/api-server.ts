@@ -10,6 +10,7 @@ import { request } from 'node:https'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
+import { serversFolder } from '@skep/testing/harness/kube/servers.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import {
   type Flags,
@@ -21,7 +22,6 @@ import {
 } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { type KubeTools, requireKubeTools } from '@skep/testing/tools/kube.ts'
-import { serversFolder } from '../../../harness/kube/servers.ts'
 
 const execFileAsync = promisify(execFile)
 const START_TIMEOUT_MS = 180_000

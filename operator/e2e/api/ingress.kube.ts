@@ -15,8 +15,8 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { httpGet, startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
 import { installCondaProgram } from '@skep/testing/tools/conda.ts'
 import { WebSocket } from 'ws'
-import { CHART_DIR } from '../../../../tools/chart/generate.ts'
-import { renderChart } from '../../../../tools/chart/manifests.ts'
+import { CHART_DIR } from '../../../tools/chart/generate.ts'
+import { renderChart } from '../../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
 
 const TIMEOUT_MS = 60_000

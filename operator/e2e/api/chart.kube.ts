@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { before, describe, test } from 'node:test'
 import { promisify } from 'node:util'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
-import { parseOperatorOptions } from '../../../../operator/config.ts'
+import { TRACKER_PATH_PREFIXES } from '@skep/tracker/frontend/http/routes.ts'
 import {
   CHART_DIR,
   CSI_CHART_DIR,
@@ -17,11 +17,11 @@ import {
   RENDERED_FOLDERS,
   ROOT,
   renderFilesWithHelm,
-} from '../../../../tools/chart/generate.ts'
-import { renderChart } from '../../../../tools/chart/manifests.ts'
-import { type Manifest, parseYamlDocuments } from '../../../../tools/chart/yaml.ts'
-import { VERSION } from '../../../../tools/release/version.ts'
-import { TRACKER_PATH_PREFIXES } from '../../../../tracker/frontend/http/routes.ts'
+} from '../../../tools/chart/generate.ts'
+import { renderChart } from '../../../tools/chart/manifests.ts'
+import { type Manifest, parseYamlDocuments } from '../../../tools/chart/yaml.ts'
+import { VERSION } from '../../../tools/release/version.ts'
+import { parseOperatorOptions } from '../../config.ts'
 
 const execFileAsync = promisify(execFile)
 const { helm3, helm4, kubectl } = await requireKubeTools()

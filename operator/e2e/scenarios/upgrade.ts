@@ -3,8 +3,8 @@
 // from what the replicas report.
 
 import { setTimeout as sleep } from 'node:timers/promises'
-import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '../../../../tracker/sim/next-version.ts'
-import { MAX_CLUSTER_VERSION } from '../../../../tracker/swarm/table/cluster-version.ts'
+import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '@skep/tracker/sim/next-version.ts'
+import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import {
   CLUSTER_NAME,

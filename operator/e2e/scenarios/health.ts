@@ -3,8 +3,8 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { assertHonestHealth } from '@skep/testing/harness/cluster/health.ts'
+import type { Api } from '@skep/testing/harness/kube/api.ts'
 import { HealthChecker } from '@skep/testing/health-checker.ts'
-import type { Api } from '../../../harness/kube/api.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 
 const INTERVAL_MS = 1000

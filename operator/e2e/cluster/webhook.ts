@@ -6,8 +6,8 @@ import { createServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { json } from 'node:stream/consumers'
-import type { KubeObject } from '@skep/operator/api/clients.ts'
-import { mutateObject } from '@skep/operator/sim/admission.ts'
+import type { KubeObject } from '../../api/clients.ts'
+import { mutateObject } from '../../sim/admission.ts'
 
 type AdmissionReview = { apiVersion: string; kind: string; request: { uid: string; object: KubeObject } }
 

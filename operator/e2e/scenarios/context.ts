@@ -3,9 +3,9 @@
 // nothing acknowledged was lost.
 
 import { setTimeout as sleep } from 'node:timers/promises'
+import type { KubeObject } from '@skep/testing/harness/kube/api.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { KubeObject } from '../../../harness/kube/api.ts'
 import type { ExternalClients } from '../clients/external-process.ts'
 import type { Target } from '../cluster/target.ts'
 import { withHealthCheck } from './health.ts'

@@ -5,8 +5,8 @@ import assert from 'node:assert/strict'
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
-import { ROOT } from '../../../../tools/chart/generate.ts'
-import { type Manifest, parseYamlDocuments } from '../../../../tools/chart/yaml.ts'
+import { ROOT } from '../../../tools/chart/generate.ts'
+import { type Manifest, parseYamlDocuments } from '../../../tools/chart/yaml.ts'
 import { announceCountOf, K6_IMAGE, loadK6Image, runOrThrow } from './chart.ts'
 import {
   findCondition,

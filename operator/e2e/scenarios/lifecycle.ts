@@ -22,7 +22,7 @@ import {
 const UDP_PORT = 30_969
 export const HTTP_PORT = 30_868
 
-export const CHART_PATH = new URL('../../../../charts/skep', import.meta.url).pathname
+export const CHART_PATH = new URL('../../../charts/skep', import.meta.url).pathname
 
 /** Returns the chart values for the tests as `--set` arguments. */
 export function chartValueFlags(

@@ -3,13 +3,13 @@
 // partitioned. No request may get two responses. A second upgrade turns multicast off. Unicast clients
 // announce throughout.
 
-import { runProgram } from '@skep/testing/harness/processes.ts'
-import type { DiscoveredCluster } from '../../../../tracker/multicast/discovery-client.ts'
 import {
   type GroupClientProcess,
   type GroupReport,
   startGroupClient,
-} from '../../../harness/multicast-client.ts'
+} from '@skep/testing/harness/multicast-client.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
+import type { DiscoveredCluster } from '@skep/tracker/multicast/discovery-client.ts'
 import {
   CLUSTER_NAME,
   findCondition,
@@ -27,7 +27,7 @@ import { partitionScenario } from './faults.ts'
 import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
 import { checkRollingUpdate, runHelm } from './upgrade.ts'
 
-const SKEP_SCRIPT = new URL('../../../../skep.ts', import.meta.url).pathname
+const SKEP_SCRIPT = new URL('../../../skep.ts', import.meta.url).pathname
 /** Network interface name on the nodes and the external hosts. */
 const NETWORK_INTERFACE = 'eth0'
 

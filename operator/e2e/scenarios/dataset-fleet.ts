@@ -2,8 +2,8 @@
 // origin changes its files. The operator, the tracker and the origin run on the other nodes.
 
 import assert from 'node:assert/strict'
-import type { Torrent, TorrentStatus } from '@skep/operator/api/types.ts'
 import { parse } from 'yaml'
+import type { Torrent, TorrentStatus } from '../../api/types.ts'
 import { type Scenario, type ScenarioContext, scaledTimeout, waitFor } from './context.ts'
 import {
   documentedManifest,

@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { packProgram } from '@skep/testing/harness/kube/servers.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { fetchK6, findK6 } from '@skep/testing/tools/k6.ts'
-import { packProgram } from '../../../harness/kube/servers.ts'
 import {
   CLUSTER_NAME,
   measureEvent,
