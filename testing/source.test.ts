@@ -50,11 +50,14 @@ const sourceFiles = projectFiles(['**/*.{ts,tsx}', 'docs/.vitepress/**/*.ts'])
   .filter((path) => !path.includes('/gen/'))
   .map((path) => ({ path, text: readFileSync(join(ROOT, path), 'utf8') }))
 
-/** The imports between our own files, including type imports. Imports by test files are left out. */
-const importEdges = sourceFiles
-  .filter(({ path }) => !/\.(test|kube|spec)\.tsx?$|\/(fixtures|test)\//.test(path))
+/** The imports between our own files, including type imports. */
+const allImportEdges = sourceFiles
   .flatMap(({ path: from }) => importsOf(from).map(({ target: to }) => ({ from, to })))
   .filter(({ to }) => existsSync(join(ROOT, to)))
+/** Tests and their fixtures may import from any folder. */
+const importEdges = allImportEdges.filter(
+  ({ from }) => !/\.(test|kube|spec)\.tsx?$|\/(fixtures|test)\//.test(from),
+)
 
 function workspaceOf(path: string): string {
   return /^(lib\/)?[^/]+/.exec(path)![0]
@@ -72,7 +75,8 @@ const FORBIDDEN_IMPORT_RULES: Record<string, (edge: (typeof importEdges)[number]
     /^(agent|load|operator|tracker)\//.test(to) &&
     workspaceOf(to) !== workspaceOf(from) &&
     !/^(load\/bench|load\/k6\/runner|\w+\/e2e)\//.test(from),
-  'product code imports no test code': ({ from, to }) => isProduct(from) && /\.test\.ts$|\/(e2e|fixtures|test)\//.test(to),
+  'product code imports no test code': ({ from, to }) =>
+    isProduct(from) && /\.test\.ts$|\/(e2e|fixtures|test)\//.test(to),
   'only the entry points import cli/': ({ from, to }) =>
     to.startsWith('cli/') && !from.startsWith('cli/') && from !== 'skep.ts',
   'pure code imports only pure code': ({ from, to }) =>
@@ -168,10 +172,8 @@ test('there are no import cycles between folders', () => {
   assertNoCycle(importEdges, dirname)
 })
 
-test('there are no import cycles between the files of product code, even of types', () => {
-  const edges = importEdges.filter(({ from }) => isProduct(from))
-  assert.ok(edges.length > 1000, `only ${edges.length} imports were found`)
-  assertNoCycle(edges, (path) => path)
+test('there are no import cycles between files, even of types', () => {
+  assertNoCycle(allImportEdges, (path) => path)
 })
 
 for (const [rule, violation] of [

@@ -13,8 +13,15 @@ import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { HUB_IPV4_ADDRESS } from '@skep/testing/harness/network.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { type Agent, Fixture, PEER_PORT, TRACKER_URL, torrentStatus, UDP_PORT } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import {
+  type Agent,
+  Fixture,
+  PEER_PORT,
+  type Scenario,
+  TRACKER_URL,
+  torrentStatus,
+  UDP_PORT,
+} from './fixture.ts'
 import { filterInput, runOn } from './utp.ts'
 
 /** Sizes in bytes by path. No file ends at a block boundary. */

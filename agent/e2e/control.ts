@@ -7,8 +7,7 @@ import { runSkep } from '@skep/testing/harness/skep.ts'
 import { sha256Of } from '@skep/testing/harness/torrent.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { PublishResult, TorrentRow } from '@skep/wire/agent/control.ts'
-import { type Agent, TRACKER_URL } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import { type Agent, type Scenario, TRACKER_URL } from './fixture.ts'
 
 const CONTENT_BYTES = 8 << 20
 const DOWNLOAD_TIMEOUT_MS = 60_000

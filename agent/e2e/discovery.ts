@@ -8,8 +8,7 @@ import { join } from 'node:path'
 import { startProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
-import { type Fixture, type SharedTorrent, TRACKER_URL } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import { type Fixture, type Scenario, type SharedTorrent, TRACKER_URL } from './fixture.ts'
 
 const CONTENT_BYTES = 8 << 20
 /** An announce URL at which no tracker listens. */

@@ -5,8 +5,7 @@ import { join } from 'node:path'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { torrentStatus, UDP_PORT } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import { type Scenario, torrentStatus, UDP_PORT } from './fixture.ts'
 
 const CONTENT_BYTES = 64 << 20
 /** Download limit in bytes per second, low enough to inject a fault mid-transfer. */

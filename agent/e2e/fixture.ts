@@ -23,6 +23,16 @@ const DOWNLOAD_TIMEOUT_MS = 60_000
 export const PEER_PORT = 7001
 export const CONTROL_PORT = 5550
 
+export type Scenario = {
+  readonly name: string
+  /** True if the scenario is fast and stable enough for `--quick`, which runs on every change. */
+  readonly quick?: true
+  /** True if the scenario needs libtorrent's Python binding. */
+  readonly libtorrent?: true
+  /** Runs the scenario. Resolves to a short summary, or rejects with the expectation that failed. */
+  run(fixture: Fixture): Promise<string>
+}
+
 /** A generated file, the path of its .torrent file, and the folder that holds the complete file. */
 export type SharedTorrent = Content & { readonly torrentPath: string; readonly folder: string }
 

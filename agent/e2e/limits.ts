@@ -4,8 +4,7 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { until } from '@skep/testing/harness/wait.ts'
-import { type Agent, torrentStatus } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import { type Agent, type Scenario, torrentStatus } from './fixture.ts'
 
 const CONTENT_BYTES = 256 << 20
 const MEASURE_MS = 10_000

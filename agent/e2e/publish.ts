@@ -8,8 +8,7 @@ import type { Client } from '@skep/testing/harness/clients/programs.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { PublishResult } from '@skep/wire/agent/control.ts'
 import { runAgentCommand } from './control.ts'
-import { TRACKER_URL } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import { type Scenario, TRACKER_URL } from './fixture.ts'
 
 const DOWNLOAD_TIMEOUT_MS = 60_000
 

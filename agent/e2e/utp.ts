@@ -18,8 +18,7 @@ import { type Program, startProgram } from '@skep/testing/harness/processes.ts'
 import { loadNatRules } from '@skep/testing/harness/router.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { Fixture, PEER_PORT, type SharedTorrent, TRACKER_URL, UDP_PORT } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import { Fixture, PEER_PORT, type Scenario, type SharedTorrent, TRACKER_URL, UDP_PORT } from './fixture.ts'
 
 const CONTENT_BYTES = 4 << 20
 const ANNOUNCE_TIMEOUT_MS = 60_000

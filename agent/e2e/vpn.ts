@@ -15,8 +15,14 @@ import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { PROXY_CREDENTIALS, PROXY_PORT, startDante, withEtcFiles } from './dante.ts'
-import { type Agent, CONTROL_PORT, type Fixture, PEER_PORT, type SharedTorrent } from './fixture.ts'
-import type { Scenario } from './scenarios.ts'
+import {
+  type Agent,
+  CONTROL_PORT,
+  type Fixture,
+  PEER_PORT,
+  type Scenario,
+  type SharedTorrent,
+} from './fixture.ts'
 import { type Services, startServices } from './vpn-services.ts'
 
 const CONTENT_BYTES = 1 << 20

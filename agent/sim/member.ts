@@ -2,18 +2,32 @@
 // block's data is a single number that marks it valid or corrupt. The member also checks two invariants: the
 // buffer limit holds, and no piece is written twice.
 
+import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
-import type { PeerNumber, TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
+import type { Candidate, PeerNumber, TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
 import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import { Torrent, type TorrentSettings } from '../torrent/state/torrent.ts'
 import { blockReceiveMode, step } from '../torrent/step.ts'
-import type { SimulatedConnection, SimulatedPeerNetwork } from './world.ts'
 
 /** The number that stands for the data of a valid block in the simulation. */
 const VALID_BLOCK = 1
 const CORRUPT_BLOCK = 2
+
+/** The parts of the network and of its connections (world.ts) that an agent uses. */
+type Network = {
+  readonly clock: VirtualClock
+  readonly pieceWriteDelayMs: number
+  connectAfterLatency(from: SimulatedAgent, candidate: Candidate): void
+  recordInvariantViolation(message: string): void
+}
+type Connection = {
+  agentAtOtherEnd(member: SimulatedAgent): SimulatedAgent
+  peerNumberSeenBy(member: SimulatedAgent): number
+  send(from: SimulatedAgent, event: TorrentEvent, data: number): void
+  disconnect(reason: string): void
+}
 /** Size of a SHA-1 hash. */
 const SHA1_HASH_BYTES = 20
 
@@ -38,7 +52,7 @@ export class SimulatedAgent {
   readonly address: string
   readonly options: SimulatedAgentOptions
   readonly torrent: Torrent
-  readonly linksByPeerNumber = new Map<PeerNumber, SimulatedConnection>()
+  readonly linksByPeerNumber = new Map<PeerNumber, Connection>()
   readonly peerId: Uint8Array
   completedAtMs: number | null = null
   hasLeft = false
@@ -48,7 +62,7 @@ export class SimulatedAgent {
   hasDecidedWhetherToLeave = false
   /** Number of blocks received that were cancelled or never requested. */
   wastedBlockCount = 0
-  private readonly world: SimulatedPeerNetwork
+  private readonly world: Network
   private readonly uploadQueueByPeer = new Map<PeerNumber, QueuedUpload[]>()
   private readonly blockBufferByPiece = new Map<number, Uint32Array>()
   private isUploadingBlock = false
@@ -57,12 +71,7 @@ export class SimulatedAgent {
   downlinkBusyUntilMs = 0
   private readonly effects: TorrentEffects
 
-  constructor(
-    world: SimulatedPeerNetwork,
-    contents: Contents,
-    options: SimulatedAgentOptions,
-    random: Random,
-  ) {
+  constructor(world: Network, contents: Contents, options: SimulatedAgentOptions, random: Random) {
     this.world = world
     this.options = options
     this.name = options.name
@@ -85,7 +94,7 @@ export class SimulatedAgent {
   }
 
   /** Receives a peer message from a simulated connection. For a block, `data` marks it valid or corrupt. */
-  receiveMessage(link: SimulatedConnection, event: TorrentEvent, data: number): void {
+  receiveMessage(link: Connection, event: TorrentEvent, data: number): void {
     if (this.hasLeft || !this.linksByPeerNumber.has(link.peerNumberSeenBy(this))) return
     if (event.kind === 'block') this.receiveBlock(event, data)
     else this.handleEvent(event)

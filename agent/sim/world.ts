@@ -9,7 +9,7 @@ import { BLOCK_BYTES } from '../torrent/state/partial-piece.ts'
 import { SimulatedAgent, type SimulatedAgentOptions } from './member.ts'
 
 /** A connection that delivers messages in order, after the latency of both ends. */
-export class SimulatedConnection {
+class SimulatedConnection {
   private readonly world: SimulatedPeerNetwork
   private readonly agentsAtBothEnds: readonly [SimulatedAgent, SimulatedAgent]
   private readonly peerNumberAtEachEnd: readonly [number, number]

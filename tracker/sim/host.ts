@@ -3,7 +3,6 @@
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import type { ProposalOutcome } from '../consensus/batches/proposals.ts'
 import type { LogDisk } from '../consensus/log/disk.ts'
 import type { Channel } from '../consensus/transport/frames/types.ts'
 import type { ReplicaOptions } from '../replica-thread/messages.ts'
@@ -120,14 +119,6 @@ export type NodeEnvironment = {
   onProcessFailed(error: unknown): void
   /** Reports that a requested stop has finished. */
   onGracefulStopDone(): void
-}
-
-/** What an administrator's task can do at the leader. */
-export type Leader = Pick<NodeEnvironment, 'random' | 'recordTraceEvent'> & {
-  /** Identifies this run of the leader's process. */
-  readonly process: object
-  readonly store: Store
-  propose(entry: Uint8Array): Promise<ProposalOutcome>
 }
 
 export function addressOfNode(number: number): string {

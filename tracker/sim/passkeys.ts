@@ -11,7 +11,7 @@ import { addCredentialEntry } from '../swarm/credentials/credential-entry.ts'
 import { findCredentialByName, readSigningKeys } from '../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import type { Store } from '../swarm/table/store.ts'
-import type { Leader } from './host.ts'
+import type { Leader } from './leader.ts'
 
 const PASSKEY_NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */

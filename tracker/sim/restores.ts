@@ -4,7 +4,7 @@
 
 import { replaceSwarmsEntry, restoreChunkEntry } from '../swarm/entries/entry.ts'
 import { restoreChunksOf, torrentRecordsOf, wholeRecordOf } from '../swarm/snapshot/restore-chunks.ts'
-import type { Leader } from './host.ts'
+import type { Leader } from './leader.ts'
 
 export class SimulatedBackupRestores {
   private isRestoreRequested = false

@@ -12,9 +12,18 @@ import { NUMBER_SUFFIXES } from '../../storage/fs/names.ts'
 import { DataUnavailableError } from '../../storage/guard/errors.ts'
 import type { FileRename } from '../../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../../storage/ownership/remove.ts'
-import type { SimulatedProcess } from './process.ts'
 import { contentOf, dataOf, PIECE_BYTES } from './torrents.ts'
-import { type LedgerEntry, PIECES, type SimulatedFile } from './world.ts'
+import { type LedgerEntry, PIECES, type SimulatedFile, type World } from './world.ts'
+
+/** The parts of the simulated process (process.ts) that its files use. */
+type Process = {
+  readonly world: World
+  readonly allFiles: Set<SimulatedFiles>
+  readonly pathsBeingReleased: Set<string>
+  accessState(): Promise<void>
+  labelOf(torrent: TorrentHandle): string
+  checkUnlink(files: SimulatedFiles, isDeletion: boolean): void
+}
 
 /** Stands in for `TorrentFiles`. */
 export class SimulatedFiles {
@@ -37,10 +46,10 @@ export class SimulatedFiles {
   /** How many checks may still repair the file: one for each `verify --overwrite` since the last pause. */
   allowedRepairs = 0
   private readonly model: TorrentModel
-  private readonly process: SimulatedProcess
+  private readonly process: Process
   private isRelocating = false
 
-  constructor(process: SimulatedProcess, model: TorrentModel, outline: KnownMetadata | DormantOutline) {
+  constructor(process: Process, model: TorrentModel, outline: KnownMetadata | DormantOutline) {
     this.process = process
     this.model = model
     this.outline = outline

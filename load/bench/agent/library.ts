@@ -12,7 +12,7 @@ import { anonymousBytes, peakResidentBytes, processCpuSeconds } from '../process
 import type { Sample } from '../report.ts'
 import type { BenchClient } from './clients.ts'
 import { type LibraryEntry, makeContent, makePrivateTorrent } from './content.ts'
-import type { Fixture } from './scenarios.ts'
+import type { Fixture } from './fixture.ts'
 
 const TORRENT_BYTES = 64 << 10
 export const SMALL_FILE_BYTES = [30_000, 2000]

@@ -11,7 +11,7 @@ import { processCpuSeconds } from '../process-cost.ts'
 import type { Sample } from '../report.ts'
 import type { BenchClient } from './clients.ts'
 import type { Content } from './content.ts'
-import type { Fixture } from './scenarios.ts'
+import type { Fixture } from './fixture.ts'
 import { startSimulatedPeers } from './transfer.ts'
 
 const FILE_BYTES = 1000

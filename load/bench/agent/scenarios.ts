@@ -5,9 +5,10 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { measureCpuPercent } from '../idle.ts'
 import { anonymousBytes, processCpuSeconds } from '../process-cost.ts'
-import type { Bench, Options, Scenario } from '../runner.ts'
-import { type BenchClient, LIBTORRENT, RIVALS, skepClient } from './clients.ts'
+import type { Options, Scenario } from '../runner.ts'
+import { LIBTORRENT, RIVALS, skepClient } from './clients.ts'
 import { makeContent } from './content.ts'
+import type { Fixture } from './fixture.ts'
 import { compareLibraries } from './library.ts'
 import { compareManyFiles } from './many-files.ts'
 import { BENCH_ADDRESS, makeNetwork } from './network.ts'
@@ -25,13 +26,6 @@ const IDLE_TORRENT_BYTES = 64 << 10
 const HONEST_PEER = { behavior: 'honest', count: 1 }
 /** The behaviors that slow a download most. `npm run e2e -- hostile` tests all of them. */
 const HOSTILE_BEHAVIORS = ['garbage', 'garbage-64', 'unasked', 'silent', 'loris', 'flood', 'extensions']
-
-export type Fixture = {
-  readonly bench: Bench
-  readonly context: TransferContext
-  readonly clients: BenchClient[]
-  readonly contentDir: string
-}
 
 let sharedContext: TransferContext | undefined
 

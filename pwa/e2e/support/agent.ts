@@ -9,7 +9,6 @@ import { freePortSeries, freePorts } from '@skep/testing/harness/ports.ts'
 import { startProgram, toFlags } from '@skep/testing/harness/processes.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
 import { httpGet, LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
-import type { Testbed } from './testbed.ts'
 
 const CLUSTER_START_TIMEOUT_MS = 170_000
 /** Matches a replica's row in the output of `skep start`, and captures its name, process ID and ports. */
@@ -70,7 +69,7 @@ export type Cluster = {
  * Runs `skep start`, and waits until its agent is ready. With one replica, `pids` and `httpPorts` are empty.
  */
 export async function startCluster(
-  testbed: Testbed,
+  testbed: { readonly folder: string; defer(cleanup: () => unknown): void },
   env: Record<string, string> = {},
   replicas = 3,
 ): Promise<Cluster> {

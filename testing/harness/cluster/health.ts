@@ -5,9 +5,9 @@ import assert from 'node:assert/strict'
 import { describeHealth, healthOf, type ShardState } from '@skep/wire/tracker/health.ts'
 import { EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { HealthChecker } from '../../health-checker.ts'
+import type { Program } from '../processes.ts'
 import { httpGet } from '../tracker.ts'
 import { hashFromNumber, UdpClient } from '../udp-client.ts'
-import type { Replica as LaunchedReplica } from './replicas.ts'
 
 const INTERVAL_MS = 1000
 /** Longer than the default request timeout of 3.5 s. */
@@ -17,8 +17,14 @@ const TORRENTS_PER_SHARDED_PROBE = 24
 const FIRST_PROBE_TORRENT = 0x7e570000
 
 /** Without `control`, the list of shards is not read, and all watched replicas count as members. */
-type Replica = Pick<LaunchedReplica, 'name' | 'address' | 'udpPort' | 'httpPort'> &
-  Partial<Pick<LaunchedReplica, 'control' | 'program'>>
+type Replica = {
+  readonly name: string
+  readonly address: string
+  readonly udpPort: number
+  readonly httpPort: number
+  readonly program?: Program
+  control?<T>(method: string): Promise<T>
+}
 
 /** Resolves with whether a client is served, or with undefined if it cannot tell. */
 export type ProbingClient = (replica: Replica) => Promise<boolean | undefined>

@@ -2,29 +2,12 @@
 // growth, leadership transfer and member replacement. At most a minority of replicas is affected at once,
 // except when all are killed and restarted with their data.
 
-import type { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
+import type { Fault, FaultContext } from './injection.ts'
 import { flappingFault, lossyFault } from './long-faults.ts'
 
-export type FaultContext = {
-  readonly replicas: Replicas
-  readonly client: ClusterClient
-  readonly random: Random
-  /** Maximum time from the start of a partition until a lease granted before it expires. */
-  readonly leaseMs: number
-  /** Waits until all replicas serve again under one leader. */
-  waitUntilRecovered(): Promise<void>
-}
-
-/** An injectable fault. `begin` injects it, it lasts for `holdMs`, and `end` recovers from it. */
-export type Fault = {
-  readonly text: string
-  readonly holdMs: number
-  begin(): Promise<void>
-  end(): Promise<void>
-}
 type FaultKind = {
   readonly weight: number
   /** True if the fault needs root and a network namespace per replica. */

@@ -8,7 +8,7 @@ import type { Replica, Replicas } from '@skep/testing/harness/cluster/replicas.t
 import { losePackets } from '@skep/testing/harness/network.ts'
 import { print } from '@skep/testing/harness/suite.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import type { Fault, FaultContext } from './faults.ts'
+import type { Fault, FaultContext } from './injection.ts'
 
 /** The maximum number of elections by the end of each minute. */
 const MAX_ELECTIONS_BY_MINUTE = [2, 5, 5, 5, 5]

@@ -13,7 +13,8 @@ import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { type Fault, type FaultContext, pickRandomFaults } from './faults.ts'
+import { pickRandomFaults } from './faults.ts'
+import type { Fault, FaultContext } from './injection.ts'
 
 const TORRENT_COUNT = 250
 /**

@@ -4,7 +4,13 @@ import { FEED_READERS } from '../../admin/control/shards.ts'
 import { createPeerTotalsScanner, type PeerTotalsScanner } from '../../main-thread/stats/table-scan.ts'
 import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { serveSwarmTotals } from '../../shard/api/totals.ts'
-import type { SimReplica } from './deployment.ts'
+import type { Store } from '../../swarm/table/store.ts'
+
+/** The parts of a simulated replica (deployment.ts) that its services use. */
+type Replica = {
+  readonly store: Store
+  replicaOfShard(shard: number): { readonly isConnected: boolean; readonly services: SimServices } | undefined
+}
 
 export class SimServices {
   readonly accounting: ShardAccounting
@@ -12,7 +18,7 @@ export class SimServices {
   readonly readTotals: ReturnType<typeof serveSwarmTotals>
   private readonly handlersByService = new Map<object, (request: never) => unknown>()
 
-  constructor(replica: SimReplica) {
+  constructor(replica: Replica) {
     const channels = {
       handleJsonCalls: (service: object, handle: (request: never) => unknown) =>
         void this.handlersByService.set(service, handle),
