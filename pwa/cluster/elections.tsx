@@ -1,7 +1,7 @@
 // A scrubbable timeline of leadership terms, with the duration of each failover.
 
 import { useState } from 'preact/hooks'
-import { type LeaderTerm, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from '../model/elections.ts'
+import { type LeaderTerm, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from '../model/leader-terms.ts'
 import { language } from '../state/preferences.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
 import { connection, events, gatewayError, homeShard, instances, updatedAtMs } from './state/watch.ts'

@@ -10,7 +10,7 @@ import {
   webUiLinksOf,
   withPageHost,
 } from './cluster.ts'
-import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './elections.ts'
+import { type ClusterEvent, leaderTermAt, leaderTermsOf, mergeLeaderTerms } from './leader-terms.ts'
 
 function makeMember(i: number, more: object = {}) {
   return {

@@ -11,7 +11,7 @@ import type {
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { type ControlMethod, describeConsequences, hasPreview } from '@skep/wire/tracker/consequences.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
-import type { ClusterEvent } from '../../model/elections.ts'
+import type { ClusterEvent } from '../../model/leader-terms.ts'
 import type { ListedSwarm, WithZeroValues } from '../../model/swarms.ts'
 import { currentPairedAgent } from '../../state/paired-agent.ts'
 import { agentUrl } from '../../state/store.ts'

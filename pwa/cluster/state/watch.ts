@@ -10,7 +10,7 @@ import {
   type Status,
   shardOf,
 } from '../../model/cluster.ts'
-import type { ClusterEvent } from '../../model/elections.ts'
+import type { ClusterEvent } from '../../model/leader-terms.ts'
 import { route } from '../../state/store.ts'
 import { type CallError, callClusterApi, defaultMember, fetchEventsSince, NO_RESPONSE } from './api.ts'
 import { pollWhileVisible } from './poll.ts'
