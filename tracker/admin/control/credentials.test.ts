@@ -81,7 +81,7 @@ test('after a backup is restored, passkeys can be fetched again once the signing
   await root.addPasskey({ name: 'ada' })
   // Clear the signing keys, which a backup does not contain.
   for (const key of ['signingKey', 'previousSigningKey', 'clientKeySecret'] as const)
-    store.control[key].fill(0)
+    store.control[key] = new Int32Array(8)
   await assert.rejects(
     root.getPasskey({ name: 'ada' }),
     failsWith(Code.FailedPrecondition, /passkeys rotate/),

@@ -14,7 +14,7 @@ import type {
   WatchSwarmsResponseSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { servedSlotsOf } from '../../shard/forward/fan-out.ts'
-import { toBytes, toWords } from '../../swarm/records/record.ts'
+import { type ReadonlyWords, toBytes, toWords } from '../../swarm/records/record.ts'
 import { PEER_DETAILS } from '../../swarm/records/torrent.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -205,7 +205,7 @@ function toSwarmPeerMessage({
         }
   if (peerIdKeyAndTotals === null) return where
   const { peerId, downloaded, left, uploaded } = PEER_DETAILS.over(peerIdKeyAndTotals)
-  const totalOf = (words: Int32Array): bigint => Buffer.from(toBytes(words)).readBigUInt64BE()
+  const totalOf = (words: ReadonlyWords): bigint => Buffer.from(toBytes(words)).readBigUInt64BE()
   // The record has 0 for a missing `left`, and all ones for a negative one.
   const leftBytes = totalOf(left)
   const isLeftKnown = seeder || (leftBytes !== 0n && leftBytes !== BigInt.asUintN(64, -1n))

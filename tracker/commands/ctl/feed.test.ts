@@ -71,7 +71,7 @@ test('a cursor that is too old, malformed, or from another history is an error',
   }
   diverged.site.announce({}, { event: 'started' }, { up: 2 })
   assert.match(await failureOf(diverged, cursor), /names a transfer that this feed does not have/)
-  diverged.site.store.control.clusterId[0] = 1
+  diverged.site.store.control.clusterId = Int32Array.of(1)
   assert.match(await failureOf(diverged, beginning), /another cluster/)
   assert.match(await failureOf(replica, '17'), /invalid cursor "17"/)
   const feed = new TransferFeed(replica.site.store)

@@ -3,7 +3,8 @@
 
 import { peekCredential } from '../credentials/credentials.ts'
 import { ACCOUNT_KEY, type Account } from '../records/accounting.ts'
-import { copyWords, type ViewOf } from '../records/record.ts'
+import { copyWords, type ReadonlyWords, type ViewOf, wordsOf } from '../records/record.ts'
+import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import { CHANGE_BODY } from '../table/change.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
@@ -17,7 +18,9 @@ const MAX_WEB_INTERVALS_WITHOUT_COMMIT = 0.5
 export class AccountFinder {
   private readonly store: Store
   private readonly key = ACCOUNT_KEY.create()
-  private readonly keyInfoHash = this.key.infoHash
+  private readonly keyInfoHash = wordsOf(this.key)
+    .subarray(ACCOUNT_KEY.offsets.infoHash)
+    .subarray(0, INFO_HASH_WORDS)
 
   constructor(store: Store) {
     this.store = store
@@ -57,7 +60,7 @@ export class AccountFinder {
   }
 
   /** Returns the index of a client's account in the torrent whose info_hash is at words[at], or -1. */
-  findIndex(passkey: number, words: Int32Array, at: number, peerIdHash: number): number {
+  findIndex(passkey: number, words: ReadonlyWords, at: number, peerIdHash: number): number {
     const usualKey = this.keyFor(passkey, words, at, peerIdHash)
     const index = this.findWithKey(usualKey, peerIdHash)
     if (index >= 0) return index
@@ -67,7 +70,7 @@ export class AccountFinder {
   }
 
   /** Returns the key that such an account should have. It is valid until the next call of any method. */
-  keyFor(passkey: number, words: Int32Array, at: number, peerIdHash: number): ViewOf<typeof ACCOUNT_KEY> {
+  keyFor(passkey: number, words: ReadonlyWords, at: number, peerIdHash: number): ViewOf<typeof ACCOUNT_KEY> {
     const { key, keyInfoHash } = this
     key.passkey = passkey
     copyWords(words, at, keyInfoHash, 0, keyInfoHash.length)

@@ -4,7 +4,7 @@
 import { peekCredential } from '../credentials/credentials.ts'
 import { type Account, EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
-import { type EditableViewOf, type ViewOf, wordsOf } from '../records/record.ts'
+import { type EditableViewOf, type ReadonlyWords, type ViewOf, wordsOf } from '../records/record.ts'
 import { isWebPeer } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { AccountFinder, idleBucketsOf } from './account-finder.ts'
@@ -15,7 +15,7 @@ import type { PresenceFeed } from './presence.ts'
 import type { SeedTime } from './seed-time.ts'
 
 /** Selects records by the info_hash at words[at]. */
-export type InfoHashFilter = (words: Int32Array, at: number) => boolean
+export type InfoHashFilter = (words: ReadonlyWords, at: number) => boolean
 
 export class Accounts {
   private readonly store: Store

@@ -1,5 +1,6 @@
 // An announce with a passkey, as accounting reads it from a logged change record (table/change.ts).
 
+import type { ReadonlyWords } from '../records/record.ts'
 import {
   CHANGE_BODY,
   COMPLETED_EVENT_FLAG,
@@ -134,7 +135,7 @@ export function hashTotals(words: Int32Array, body: number): number {
  * Returns a nonzero hash of the peer_id at words[at]. The announce's `key` parameter is left out, because
  * some clients change it with every announce.
  */
-export function hashPeerId(words: Int32Array, at: number): number {
+export function hashPeerId(words: ReadonlyWords, at: number): number {
   return hashPeerIdentity(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!, words[at + 4]!, 1)
 }
 

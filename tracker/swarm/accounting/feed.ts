@@ -4,7 +4,7 @@
 import { decodeName, peekCredential } from '../credentials/credentials.ts'
 import { type EditableTransfer, ORIGIN_SERIAL_MODULUS, TRANSFER } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
-import { wordsOf } from '../records/record.ts'
+import { type ReadonlyWords, wordsOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 import type { Credit } from './sessions.ts'
 
@@ -71,7 +71,7 @@ export class TransferFeed {
   }
 
   /** Appends a transfer, and counts it against the passkey's share. Replica thread only. */
-  append(passkey: CredentialRecord, infoHash: Int32Array, credit: Credit): void {
+  append(passkey: CredentialRecord, infoHash: ReadonlyWords, credit: Credit): void {
     const { record, store } = this
     record.unixSeconds = store.control.unixSeconds
     record.downloadedBytes = credit.downloaded

@@ -4,7 +4,7 @@
 
 import { EXPORTED_HYBRID_PAIR, HYBRID_KEY, HYBRID_PAIR } from '../records/accounting.ts'
 import { CONTROL } from '../records/control.ts'
-import { copyWords, type ViewOf } from '../records/record.ts'
+import { copyWords, type ReadonlyWords, type ViewOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 
 /** Number of records that are copied to other shards together (tracker/swarm/slots/config.ts). */
@@ -15,7 +15,7 @@ const key = HYBRID_KEY.create()
 /** Returns the v1 info_hash that is registered for the v2 info_hash at words[at], or null. Any thread. */
 export function v1InfoHashOf(
   { hybridPairs, controlWords }: Store,
-  words: Int32Array,
+  words: ReadonlyWords,
   at: number,
 ): Int32Array | null {
   if (hybridPairs.state.count === 0) return null

@@ -11,6 +11,7 @@
 
 import { findCredential } from '../credentials/credentials.ts'
 import { type Account, MAX_PENDING_SEED_SECONDS, SESSION_KEY } from '../records/accounting.ts'
+import type { ReadonlyWords } from '../records/record.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import type { AccountPeers } from './account-peers.ts'
@@ -84,7 +85,7 @@ export class SeedTime {
     return sessions.findAll(key).map((session) => sessions.edit(session))
   }
 
-  private sessionInfoHashOf({ infoHash }: Account): Int32Array {
+  private sessionInfoHashOf({ infoHash }: Account): ReadonlyWords {
     return v1InfoHashOf(this.store, infoHash, 0) ?? infoHash
   }
 }

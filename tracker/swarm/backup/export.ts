@@ -10,7 +10,7 @@ import type { TableWriter } from '../peers/table.ts'
 import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
 import { COUNTER_NAMES } from '../records/counters.ts'
 import { CREDENTIAL } from '../records/credential.ts'
-import { memoryOf, toWords, wordsOf } from '../records/record.ts'
+import { memoryOf, type ReadonlyWords, toWords, wordsOf } from '../records/record.ts'
 import { readHandOverChunk } from '../slots/hand-over.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { exportAccounting, fillOf } from '../slots/slot-data.ts'
@@ -74,7 +74,7 @@ export function backupHeaderOf(store: Store, index: number, hasCredentials: bool
 export function* exportBackup(table: TableWriter, hasCredentials: boolean): Generator<BackupChunk | null> {
   const { store } = table
   const routes = new ShardRoutes(store)
-  const isKept = (words: Int32Array, at: number): boolean => !routes.isLeftover(words, at)
+  const isKept = (words: ReadonlyWords, at: number): boolean => !routes.isLeftover(words, at)
   for (const [kind, words] of Object.entries(configurationOf(store, hasCredentials)) as [
     RecordKind,
     Int32Array,

@@ -6,6 +6,7 @@
 // An ID is two words in packet order. The first is the HalfSipHash-1-3 (Aumasson and Bernstein) of address
 // and window. The second holds 24 more bits of the same hash state and the low 8 bits of the window.
 
+import type { ReadonlyWords } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
 
 /** Length of the time window that a connection ID is bound to, in milliseconds of cluster time. */
@@ -24,8 +25,8 @@ export class ConnectionIds {
   idHighWord = 0
   private readonly store: Store
   /** These two share the memory of the control block. */
-  private readonly currentKey: Int32Array
-  private readonly previousKey: Int32Array
+  private readonly currentKey: ReadonlyWords
+  private readonly previousKey: ReadonlyWords
   private currentTimeWindow = 0
   private currentKeyWord0 = 0
   private currentKeyWord1 = 0

@@ -6,6 +6,7 @@
 // The `credentialIndex` buffer holds the name index and then the hash index. Each has one chain head per
 // bucket, followed by one link per table slot. A head or link is a slot + 1, or 0 at the end of a chain.
 
+import type { ReadonlyWords } from '../records/record.ts'
 import { CREDENTIAL_INDEX_BUCKETS, CREDENTIAL_INDEX_WORDS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 
@@ -14,12 +15,12 @@ export const BY_NAME = 0
 export const BY_PASSKEY_HASH = CREDENTIAL_INDEX_WORDS
 
 /** Returns the offset of the chain head for a name. Users choose names, so the hash is keyed. */
-export function nameChainHeadOffset(store: Store, name: Int32Array): number {
+export function nameChainHeadOffset(store: Store, name: ReadonlyWords): number {
   return BY_NAME + (store.hashing.hashWords(name, 0, name.length) & (CREDENTIAL_INDEX_BUCKETS - 1))
 }
 
 /** Returns the offset of the chain head for the hash of a passkey. */
-export function passkeyHashChainHeadOffset(hash: Int32Array): number {
+export function passkeyHashChainHeadOffset(hash: ReadonlyWords): number {
   return BY_PASSKEY_HASH + (hash[0]! & (CREDENTIAL_INDEX_BUCKETS - 1))
 }
 

@@ -9,7 +9,7 @@
 
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord, MAX_CREDENTIAL_NAME_BYTES } from '../records/credential.ts'
-import { areWordsEqual, copyRecord, type RecordView } from '../records/record.ts'
+import { areWordsEqual, copyRecord, type EditableRecord, type ReadonlyWords } from '../records/record.ts'
 import { CHANGE_BODY, HAS_PASSKEY_FLAG, isLeave, isSeeder, isWebPeer, readUint64 } from '../table/change.ts'
 import { MAX_CREDENTIALS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
@@ -245,7 +245,7 @@ const searchedName = encodeName('')
 const searchedNameBytes = Buffer.from(searchedName.buffer)
 
 /** Copies a consistent version of the record in a slot. Returns false if every attempt overlapped a write. */
-function tryCopyUnderSeqlock(store: Store, slot: number, to: RecordView): boolean {
+function tryCopyUnderSeqlock(store: Store, slot: number, to: EditableRecord): boolean {
   const record = store.credentials.peek(slot)
   const { words } = store.credentials.region
   const seqlock = record.offset + CREDENTIAL.offsets.seqlock
@@ -345,12 +345,12 @@ function decodeCredential(store: Store, record: CredentialRecord): Credential | 
   }
 }
 
-function bytesUnlessZero(words: Int32Array): Uint8Array | null {
+function bytesUnlessZero(words: ReadonlyWords): Uint8Array | null {
   return words.some(Boolean) ? new Uint8Array(new Int32Array(words).buffer) : null
 }
 
 /** Decodes the `name` field of a record that is not in shared memory. */
-export function decodeName(name: Int32Array): string {
+export function decodeName(name: ReadonlyWords): string {
   const bytes = new Uint8Array(name.buffer, name.byteOffset, name.byteLength)
   const end = bytes.indexOf(0)
   return decoder.decode(end < 0 ? bytes : bytes.subarray(0, end))

@@ -55,7 +55,7 @@ import {
   REPLACE_SWARMS_ENTRY,
   RESTORE_CHUNK_ENTRY,
 } from '../records/entry.ts'
-import { toBytes, toWords, type ViewOf, wordsAfter, wordsOf } from '../records/record.ts'
+import { type ReadonlyWords, toBytes, toWords, type ViewOf, wordsAfter, wordsOf } from '../records/record.ts'
 import { ShardApplier } from '../slots/applier.ts'
 import { decodeShardEntry } from '../slots/commands.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
@@ -409,7 +409,7 @@ export class EntryApplier {
     if (validateSettings(next) === null) writeSettings(this.store.control, next)
   }
 
-  private deleteSwarm(infoHash: Int32Array): void {
+  private deleteSwarm(infoHash: ReadonlyWords): void {
     const k = this.store.findTorrentOffset(infoHash, 0)
     if (k >= 0 && this.routes.servesInfoHash(infoHash, 0)) this.tableWriter.dropTorrent(k)
   }
@@ -421,9 +421,9 @@ export class EntryApplier {
     control.clusterId = toWords(Buffer.from(bootstrap.clusterId, 'hex'))
     if (bootstrap.shard !== undefined) this.shardApplier.bootstrapAsShard(bootstrap.shard)
     // Write the hash key first, because readers use it as soon as they see the cluster version.
-    control.hashKey.set(bootstrap.hashKey)
+    control.hashKey = Int32Array.from(bootstrap.hashKey)
     Atomics.store(controlWords, CONTROL.offsets.clusterVersion, bootstrap.clusterVersion)
-    control.connectionIdKey.set(bootstrap.idKey)
+    control.connectionIdKey = Int32Array.from(bootstrap.idKey)
     writeSettings(control, bootstrap.settings)
     hashing.reloadHashKey()
   }
@@ -452,7 +452,7 @@ export class EntryApplier {
   private applyConnectionIdKey(key: readonly [number, number]): void {
     const { control, sharedTimeMs } = this.store
     control.previousConnectionIdKey = control.connectionIdKey
-    control.connectionIdKey.set(key)
+    control.connectionIdKey = Int32Array.from(key)
     control.connectionIdKeyWindow = Math.floor(sharedTimeMs / CONNECTION_ID_WINDOW_MS) + 1
   }
 }

@@ -2,7 +2,7 @@
 // has only 32 bits and is not keyed, so it can collide by chance or on purpose. A table with peer details
 // therefore compares the peer_id and key themselves.
 
-import { areWordsEqual } from '../records/record.ts'
+import { areWordsEqual, type ReadonlyWords } from '../records/record.ts'
 import { PEER_DETAILS, PEER_ID_WORDS } from '../records/torrent.ts'
 import * as change from '../table/change.ts'
 import type { PeerSetPool } from '../table/family.ts'
@@ -38,7 +38,7 @@ export function isOldEndpointOfClient(
 }
 
 /** True if the stored peer `unit` has the peer_id at words[at], or if the table stores no peer details. */
-export function hasPeerId(family: PeerSetPool, unit: number, words: Int32Array, at: number): boolean {
+export function hasPeerId(family: PeerSetPool, unit: number, words: ReadonlyWords, at: number): boolean {
   const stored = unit * PEER_DETAILS.wordCount + PEER_ID
   return !family.hasDetails || areWordsEqual(family.peerDetailWords, stored, words, at, PEER_ID_WORDS)
 }

@@ -4,7 +4,7 @@
 import type { AccountPeers } from '../accounting/account-peers.ts'
 import { Announce, identityTagForPasskey } from '../accounting/announce.ts'
 import type { Account } from '../records/accounting.ts'
-import { copyWords } from '../records/record.ts'
+import { copyWords, type ReadonlyWords } from '../records/record.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import {
   addressWordCount,
@@ -25,7 +25,7 @@ const IPV6_PREFIX_UINT16S = 4
 /** `evictByTag` removes the IPv4 and IPv6 peers with an identity tag from a torrent. */
 export function accountPeersOf(
   store: Store,
-  evictByTag: (infoHash: Int32Array, tag: number) => void,
+  evictByTag: (infoHash: ReadonlyWords, tag: number) => void,
 ): AccountPeers {
   const record = new Int32Array(CHANGE.wordCount)
   const routes = new ShardRoutes(store)

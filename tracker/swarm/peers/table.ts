@@ -10,7 +10,7 @@ import { invariant } from '@skep/wire/invariant.ts'
 import { Accounting } from '../accounting/accounting.ts'
 import { identityTagOfRecord } from '../accounting/announce.ts'
 import { encodePeerRefresh, peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
-import { copyWords, type ViewOf } from '../records/record.ts'
+import { copyWords, type ReadonlyWords, type ViewOf } from '../records/record.ts'
 import { INFO_HASH_WORDS, PEER_DETAILS, TORRENT } from '../records/torrent.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
@@ -391,7 +391,7 @@ export class TableWriter {
    * Evicts the IPv4 and IPv6 peers with this identity tag from the torrent.
    * WebSocket peers are removed by the replica that holds their connection.
    */
-  private evictByTag(infoHash: Int32Array, tag: number): void {
+  private evictByTag(infoHash: ReadonlyWords, tag: number): void {
     const k = this.store.findTorrentOffset(infoHash, 0)
     if (k < 0) return
     for (const v6 of [false, true]) {
@@ -445,7 +445,7 @@ export class TableWriter {
   }
 
   /** Creates an empty torrent with the info_hash at words[at]. Returns its offset, or -1 if none is free. */
-  createTorrent(words: Int32Array, at: number): number {
+  createTorrent(words: ReadonlyWords, at: number): number {
     const s = this.store
     const { control } = s
     if (control.firstFreeTorrent === 0 && control.torrentHighWater >= s.limits.torrents) return -1

@@ -2,7 +2,7 @@
 // consistent or fails, and allocates nothing inside the seqlock.
 
 import { isSwarmHidden } from '../peers/hidden-swarms.ts'
-import { copyWords } from '../records/record.ts'
+import { copyWords, type ReadonlyWords } from '../records/record.ts'
 import { INFO_HASH_WORDS, TORRENT } from '../records/torrent.ts'
 import { PublicationCopy } from '../table/publications.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
@@ -30,7 +30,7 @@ export class SwarmRowReader {
   }
 
   /** Returns the word offset of the torrent with the info_hash at words[at], or -1 if there is none. */
-  findTorrentOffset(words: Int32Array, at: number): number {
+  findTorrentOffset(words: ReadonlyWords, at: number): number {
     const { store } = this
     for (let attempts = 0; ; attempts++) {
       const before = store.indexSeqlockValue

@@ -2,7 +2,7 @@
 // so the state machine writes it without copy-on-write. A seqlock is odd during a write. The record must
 // fit into one block of a snapshot. Add new fields at the end, where older snapshots have zeros.
 
-import { arrayOf, bits, flag, float64, int32, oneOf, uint32, uint53, words } from './fields.ts'
+import { arrayOf, bits, flag, float64, int32, oneOf, uint32, uint53, wordArray, words } from './fields.ts'
 import { defineRecord, type EditableViewOf } from './record.ts'
 
 export const ALLOW_PRIVATE_MODES = ['auto', 'on', 'off'] as const
@@ -79,7 +79,7 @@ const MAX_COUNTERS = 64
 export const UNIT_POOL = defineRecord({
   unitCount: int32,
   /** For each size class, the first page that has a free block + 1, or 0 (table/pages.ts). */
-  partialPages: words(13),
+  partialPages: wordArray(13),
 })
 
 /** The last batch that was applied for one run of a member's process. A free slot has the member 0. */
@@ -142,7 +142,7 @@ export const CONTROL = defineRecord({
   hiddenIpv6Peers: int32,
   hiddenInPass: defineRecord({ torrents: int32, extensions: int32, ipv4Peers: int32, ipv6Peers: int32 }),
   /** For each search of peers/hidden-swarms.ts, the index of the first torrent that it may still find. */
-  evictionCursors: words(30),
+  evictionCursors: wordArray(30),
   /** The size of the torrent index, and during a resize that of the old one (peers/torrent-index.ts). */
   indexLog2Size: int32,
   oldIndexLog2Size: int32,
@@ -155,7 +155,7 @@ export const CONTROL = defineRecord({
   identityTags: UNIT_POOL,
   directoryHighWater: int32,
   /** For each depth, the offset of the first free directory + 1, or 0 (table/directory.ts). */
-  directoryFreeLists: words(32),
+  directoryFreeLists: wordArray(32),
   webPeerCount: int32,
   socketOwners: arrayOf(SOCKET_OWNER, MAX_WEBSOCKET_OWNER_REPLICAS),
   /** One bit for each of the `socketOwners` that is live. */
@@ -204,11 +204,11 @@ export const CONTROL = defineRecord({
   /** How far the deployment's shared clock is ahead of cluster time. */
   sharedClockLeadMs: float64,
   /** One word per slot of the ring (slots/ring/routes.ts). */
-  slots: words(1024),
+  slots: wordArray(1024),
   /** The version of the configuration at which each page of hybrid torrents last changed. */
-  hybridPageVersions: words(1024),
+  hybridPageVersions: wordArray(1024),
   /** The shard's state as JSON, and the length of that text. */
-  shardState: words(MAX_SHARD_STATE_BYTES / 4),
+  shardState: wordArray(MAX_SHARD_STATE_BYTES / 4),
   shardStateBytes: int32,
   /** The seqlock of the slots and of that text. */
   shardSeqlock: int32,

@@ -1,6 +1,6 @@
 // The types of a declared record's fields (record.ts). A number that does not fit its field wraps around.
 
-import type { Field, Fields, RecordType, View } from './record.ts'
+import type { EditableView, Field, Fields, ReadonlyWords, RecordType, View } from './record.ts'
 
 export const int32: Field<number> = {
   bitCount: 32,
@@ -107,7 +107,12 @@ function writeBits(words: Int32Array, at: number, shift: number, mask: number, v
  * Raw words, such as an info_hash. Reading allocates an array that shares the record's memory. Writing copies
  * the words, and pads a shorter array with zeros.
  */
-export function words(count: number): Field<Int32Array> {
+export function words(count: number): Field<ReadonlyWords> {
+  return wordArray(count)
+}
+
+/** Like `words`, but an editable view can also write single words. */
+export function wordArray(count: number): Field<Int32Array, ReadonlyWords> {
   return {
     ...int32,
     bitCount: 32 * count,
@@ -124,7 +129,10 @@ export function words(count: number): Field<Int32Array> {
 }
 
 /** `count` records in a row. Reading allocates their views. */
-export function arrayOf<F extends Fields>(type: RecordType<F>, count: number) {
+export function arrayOf<F extends Fields>(
+  type: RecordType<F>,
+  count: number,
+): Field<EditableView<F>[], readonly View<F>[]> {
   return {
     bitCount: type.bitCount * count,
     alignmentBits: type.alignmentBits,
@@ -138,13 +146,17 @@ export function arrayOf<F extends Fields>(type: RecordType<F>, count: number) {
         throw new TypeError('an array of records cannot be replaced: write the fields of its items')
       },
     }),
-  } satisfies Field<readonly unknown[]>
+  }
 }
 
 /**
  * A field in the place of the earlier field `name`, from its word `word` on. A record uses one of the two.
  */
-export function overlay<T>(name: string, field: Field<T>, word = 0): Field<T> {
+export function overlay<T, ReadonlyT>(
+  name: string,
+  field: Field<T, ReadonlyT>,
+  word = 0,
+): Field<T, ReadonlyT> {
   return { ...field, overlays: { name, word } }
 }
 

@@ -1,16 +1,29 @@
-// Tests the layout of declared records, and that their fields do not disturb each other.
+// Tests the layout of declared records, that their fields do not disturb each other, and that a write to the
+// swarm table compiles only after `edit`.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BLOCK_WORDS } from '../table/memory.ts'
-import { ACCOUNT, EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION } from './accounting.ts'
+import type { Store } from '../table/store.ts'
+import { ACCOUNT, EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION, type SESSION_STATE } from './accounting.ts'
 import { CONTROL } from './control.ts'
 import { CREDENTIAL } from './credential.ts'
 import { bits, flag, float64, int32, oneOf, overlay, uint32, uint53, words } from './fields.ts'
-import { defineRecord, memoryOf, wordsOf } from './record.ts'
+import {
+  clearRecord,
+  copyRecord,
+  copyWords,
+  defineRecord,
+  type EditableViewOf,
+  memoryOf,
+  type Values,
+  type ViewOf,
+  wordsAfter,
+  wordsOf,
+} from './record.ts'
 import { EXPORTED_TORRENT } from './restore-chunk.ts'
-import { TORRENT } from './torrent.ts'
+import { type PEER_SETS, TORRENT } from './torrent.ts'
 
 const SAMPLE = defineRecord({
   signed: int32,
@@ -105,3 +118,87 @@ test('the records in backups keep their sizes, and an account and a torrent fill
     [16, 26, 32, 10, 12, 16, 16],
   )
 })
+
+// Only the compiler checks the rest of this file: `npm run check` fails if a marked line compiles.
+void [writesWithoutEdit, writesWithEdit]
+
+declare function writeView(session: EditableViewOf<typeof SESSION>): void
+declare function writeValues(session: Values<typeof SESSION_STATE.fields>): void
+declare function writeNested(sets: Values<typeof PEER_SETS.fields>): void
+declare function writeWords(words: Int32Array): void
+declare function readView(session: ViewOf<typeof SESSION>): void
+
+function writesWithoutEdit(store: Store, control: ViewOf<typeof CONTROL>): void {
+  const session = store.sessions.read(0)
+  const account = store.accounts.peek(0)
+  // @ts-expect-error
+  session.isSeeding = false
+  // @ts-expect-error
+  writeView(session)
+  // @ts-expect-error
+  writeValues(session)
+
+  // @ts-expect-error
+  session.uncredited.uploaded = 1
+  // @ts-expect-error
+  store.torrentAt(0).ipv4.seeders.size = 1
+  // @ts-expect-error
+  writeNested(store.torrentAt(0).ipv4)
+  // @ts-expect-error
+  account.lastLine!.infoHash.fill(0)
+
+  // @ts-expect-error
+  session.infoHash[0] = 1
+  // @ts-expect-error
+  session.infoHash.set([1])
+  // @ts-expect-error
+  session.infoHash.subarray(1).fill(0)
+  // @ts-expect-error
+  writeWords(session.infoHash)
+  // @ts-expect-error
+  control.slots[0] = 1
+  // @ts-expect-error
+  control.socketOwners[0]!.state = 'free'
+
+  // @ts-expect-error
+  session.memory.words[session.offset] = 1
+  // @ts-expect-error
+  session.memory.floats[0] = 1
+  // @ts-expect-error
+  account.memory.apart!.set(account.offset, null)
+  // @ts-expect-error
+  wordsOf(session).fill(0)
+  // @ts-expect-error
+  wordsAfter(session).fill(0)
+  // @ts-expect-error
+  Atomics.add(session.memory.words, session.offset, 1)
+  // @ts-expect-error
+  ACCOUNT.at(account.memory, account.offset).passkey = 1
+  // @ts-expect-error
+  ACCOUNT.over(wordsOf(account))
+  // @ts-expect-error
+  store.accounts.keyOf(account).passkey = 1
+
+  // @ts-expect-error
+  clearRecord(session)
+  // @ts-expect-error
+  copyRecord(ACCOUNT.create(), account)
+  // @ts-expect-error
+  copyWords(new Int32Array(1), 0, session.infoHash, 0, 1)
+  // @ts-expect-error
+  store.transfers.tryRead(0, store.transfers.read(0))
+}
+
+function writesWithEdit(store: Store): void {
+  const stored = store.sessions.read(0)
+  const session = store.sessions.edit(stored)
+  readView(session)
+  writeView(session)
+  writeValues(session)
+  writeNested(store.editTorrent(0).ipv4)
+  session.uncredited.uploaded = 1
+  session.uncredited = { downloaded: 0, uploaded: 0 }
+  session.infoHash = stored.infoHash
+  wordsOf(session).fill(0)
+  copyRecord(stored, session)
+}

@@ -6,9 +6,20 @@
 //
 // Fields are stored in the order of their declaration, and each is aligned to its size. Small fields share a
 // word, from its lowest bit on. table/record-array.ts keeps records in the swarm table.
+//
+// A `View` can only be read. A function that writes takes an `EditableView` or `Values`, which no `View` is.
+// The compiler cannot see a write through `Object.assign`, `Reflect.set`, `toBytes` or a parameter whose type
+// repeats the fields by hand.
 
 const WORD_BITS = 32
 const NO_FLOATS = new Float64Array(0)
+
+/** An `Int32Array` that can only be read. A function that does not write its words should take this type. */
+export interface ReadonlyWords
+  extends Omit<Int32Array, number | 'copyWithin' | 'fill' | 'reverse' | 'set' | 'sort' | 'subarray'> {
+  readonly [index: number]: number
+  subarray(begin?: number, end?: number): ReadonlyWords
+}
 
 /** The arrays through which views access their records. */
 export type RecordMemory = {
@@ -19,19 +30,25 @@ export type RecordMemory = {
   readonly apart: ApartStorage | null
 }
 
+type ReadonlyMemory = { readonly words: ReadonlyWords }
+
 export type ApartStorage = {
   get(offset: number): RecordView | null
   set(offset: number, value: RecordView | null): void
 }
 
 /** What every view has besides its fields. `offset` and `wordCount` are in words. */
-export type RecordView = {
-  readonly memory: RecordMemory
+export type RecordView<Memory = ReadonlyMemory> = {
+  readonly memory: Memory
   readonly offset: number
   readonly wordCount: number
 }
 
-export type Field<T> = {
+/** An editable view of any record. */
+export type EditableRecord = RecordView<RecordMemory>
+
+/** A field whose value is a `T` in an editable view, and a `ReadonlyT` in other views. */
+export type Field<T, ReadonlyT = T> = {
   readonly bitCount: number
   readonly alignmentBits: number
   /** Set by `overlay`. */
@@ -39,18 +56,27 @@ export type Field<T> = {
   /** Set by `apart`. */
   readonly apartType?: RecordType
   /** Returns the accessors for the field that starts at bit `shift` of the record's word `word`. */
-  accessors(word: number, shift: number): { get(this: RecordView): T; set(this: RecordView, value: T): void }
+  accessors(
+    word: number,
+    shift: number,
+  ): { get(this: EditableRecord): T; set(this: EditableRecord, value: ReadonlyT): void }
 }
 
 // biome-ignore lint/suspicious/noExplicitAny: a field both returns and accepts its values
 export type Fields = Readonly<Record<string, Field<any>>>
 
-/** The values of a record's fields, as a plain object would hold them. */
+/** TypeScript ignores `readonly` when a value is passed on, but not this mark. It exists only in types. */
+declare const IS_READONLY: unique symbol
+
+/** The values of a record's fields, for writing. An editable view and a plain object have this type. */
 export type Values<F extends Fields> = {
-  -readonly [Name in keyof F]: F[Name] extends Field<infer T> ? T : never
-}
-export type EditableView<F extends Fields> = RecordView & Values<F>
-export type View<F extends Fields> = RecordView & Readonly<Values<F>>
+  -readonly [Name in keyof F]: F[Name] extends Field<infer T, infer _> ? T : never
+} & { readonly [IS_READONLY]?: false }
+type ReadonlyValues<F extends Fields> = {
+  readonly [Name in keyof F]: F[Name] extends Field<infer _, infer T> ? T : never
+} & { readonly [IS_READONLY]?: boolean }
+export type EditableView<F extends Fields> = EditableRecord & Values<F> & ReadonlyValues<F>
+export type View<F extends Fields> = RecordView & ReadonlyValues<F>
 export type ViewOf<R extends { fields: Fields }> = View<R['fields']>
 export type EditableViewOf<R extends { fields: Fields }> = EditableView<R['fields']>
 
@@ -59,15 +85,19 @@ export type Cursor<F extends Fields> = EditableView<F> & { moveTo(offset: number
 export type CursorOf<R extends { fields: Fields }> = Cursor<R['fields']>
 
 /** A declared record. It is also a field, so that another record can contain it. */
-export type RecordType<F extends Fields = Fields> = Field<Values<F>> & {
+export type RecordType<F extends Fields = Fields> = Field<Values<F>, ReadonlyValues<F>> & {
   readonly fields: F
   readonly wordCount: number
   /** The word at which each field starts, for `Atomics` and for code that must not create views. */
   readonly offsets: { readonly [Name in keyof F]: number }
   /** The lowest bit of each field in its word, as a mask. */
   readonly masks: { readonly [Name in keyof F]: number }
-  /** Returns a view of the record at a word offset. It must be even if the record has a float64. */
+  /**
+   * Returns a view of the record at a word offset. It must be even if the record has a float64. The view is
+   * editable if the memory is.
+   */
   at(memory: RecordMemory, offset: number): EditableView<F>
+  at(memory: ReadonlyMemory, offset: number): View<F>
   /** Like `at`, for a record in a plain array. */
   over(words: Int32Array, offset?: number): Cursor<F>
   /** Returns a record in its own memory, with all fields zero. */
@@ -113,7 +143,7 @@ export function defineRecord<F extends Fields>(fields: F): RecordType<F> {
     // V8 folds the properties of this copy into constants. The original may have become a dictionary.
     offsets: Object.fromEntries(Object.entries(offsets)) as RecordType<F>['offsets'],
     masks: masks as RecordType<F>['masks'],
-    at,
+    at: at as RecordType<F>['at'],
     over: (words, offset = 0) =>
       at(alignmentBits > WORD_BITS ? memoryOf(words) : { words, floats: NO_FLOATS, apart: null }, offset),
     create: () => at(memoryOf(new Int32Array(wordCount)), 0),
@@ -128,7 +158,7 @@ export function defineRecord<F extends Fields>(fields: F): RecordType<F> {
         return at(this.memory, this.offset + word)
       },
       set(values) {
-        const nested: Values<F> = at(this.memory, this.offset + word)
+        const nested: Record<string, unknown> = at(this.memory, this.offset + word)
         for (const name in fields) nested[name] = values[name]
       },
     }),
@@ -151,12 +181,12 @@ export function memoryOf(words: Int32Array, apart: ApartStorage | null = null): 
 }
 
 /** Returns the words of a record, without copying them. */
-export function wordsOf({ memory, offset, wordCount }: RecordView): Int32Array {
+export function wordsOf<V extends RecordView>({ memory, offset, wordCount }: V): V['memory']['words'] {
   return memory.words.subarray(offset, offset + wordCount)
 }
 
 /** Returns the words that follow a record in its array, without copying them. */
-export function wordsAfter({ memory, offset, wordCount }: RecordView): Int32Array {
+export function wordsAfter<V extends RecordView>({ memory, offset, wordCount }: V): V['memory']['words'] {
   return memory.words.subarray(offset + wordCount)
 }
 
@@ -171,18 +201,18 @@ export function toBytes({ buffer, byteOffset, byteLength }: ArrayBufferView): Ui
 }
 
 /** Copies a record to one with the same layout. It copies all fields, except one that is stored apart. */
-export function copyRecord(from: RecordView, to: RecordView): void {
+export function copyRecord(from: RecordView, to: EditableRecord): void {
   copyWords(from.memory.words, from.offset, to.memory.words, to.offset, to.wordCount)
 }
 
 /** Sets all words of a record to zero. */
-export function clearRecord({ memory: { words }, offset, wordCount }: RecordView): void {
+export function clearRecord({ memory: { words }, offset, wordCount }: EditableRecord): void {
   for (let at = offset; at < offset + wordCount; at++) words[at] = 0
 }
 
 /** Copies words without allocating. */
 export function copyWords(
-  from: Int32Array,
+  from: ReadonlyWords,
   fromAt: number,
   to: Int32Array,
   toAt: number,
@@ -192,9 +222,9 @@ export function copyWords(
 }
 
 export function areWordsEqual(
-  a: Int32Array,
+  a: ReadonlyWords,
   aAt: number,
-  b: Int32Array,
+  b: ReadonlyWords,
   bAt: number,
   count: number,
 ): boolean {

@@ -2,7 +2,7 @@
 // so a change here changes their format. Ages are in time buckets, unless their name has a unit.
 
 import { bits, flag, int32, words } from './fields.ts'
-import { defineRecord, type ViewOf } from './record.ts'
+import { defineRecord, type EditableViewOf, type ViewOf } from './record.ts'
 import { INFO_HASH_WORDS } from './torrent.ts'
 
 /** The publication record follows (table/publications.ts), then the IPv4 peers, and then the IPv6 peers. */
@@ -22,7 +22,7 @@ export const EXPORTED_TORRENT = defineRecord({
   publicationWords: int32,
   publicationAgeSeconds: int32,
 })
-export type ExportedTorrent = ViewOf<typeof EXPORTED_TORRENT>
+export type ExportedTorrent = EditableViewOf<typeof EXPORTED_TORRENT>
 
 function peerWithAddressOf(wordCount: number) {
   return defineRecord({

@@ -10,6 +10,7 @@ import { PeerLifetime } from '../peers/expiry.ts'
 import { isAddressShared } from '../peers/shared-address.ts'
 import type { TableWriter } from '../peers/table.ts'
 import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
+import type { ReadonlyWords } from '../records/record.ts'
 import { EXPORTED_TORRENT, type ExportedPeer, type ExportedTorrent } from '../records/restore-chunk.ts'
 import { PEER_SETS, TORRENT } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
@@ -99,7 +100,7 @@ class RestorePlan {
   }
 
   /** False if the torrent is hidden and left out, or belongs to another shard. */
-  isRestored(infoHash: Int32Array): boolean {
+  isRestored(infoHash: ReadonlyWords): boolean {
     const isWanted = this.withHidden || isTorrentAllowed(this.table.store, infoHash, 0)
     return isWanted && this.routes.servesInfoHash(infoHash, 0)
   }
@@ -142,7 +143,7 @@ class RestorePlan {
    * True if the torrent is to be restored in this pass, which happens once per torrent. With two passes,
    * swarms that shrink are restored first (`growing` is false). `growing` is null if there is only one pass.
    */
-  claimTorrentForThisPass(infoHash: Int32Array, growing: boolean | null): boolean {
+  claimTorrentForThisPass(infoHash: ReadonlyWords, growing: boolean | null): boolean {
     const { store } = this.table
     if (!this.isRestored(infoHash)) return false
     const k = store.findTorrentOffset(infoHash, 0)
@@ -180,7 +181,7 @@ export class SwarmBuilder {
   }
 
   /** Builds the torrents of a chunk for which `isDue` returns true. */
-  addChunk(chunk: Int32Array, isDue: (infoHash: Int32Array) => boolean, withPeers = true): void {
+  addChunk(chunk: Int32Array, isDue: (infoHash: ReadonlyWords) => boolean, withPeers = true): void {
     for (const record of swarmRecordsOf(chunk)) {
       if (!record.isContinuation) {
         this.installRestoredSwarm()

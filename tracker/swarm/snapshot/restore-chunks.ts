@@ -11,7 +11,7 @@
 
 import type { InfoHashFilter } from '../accounting/accounts.ts'
 import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
-import { copyWords, wordsAfter } from '../records/record.ts'
+import { copyWords, type ReadonlyWords, wordsAfter } from '../records/record.ts'
 import {
   EXPORTED_IPV4_PEER,
   EXPORTED_IPV6_PEER,
@@ -70,7 +70,7 @@ export function* restoreChunksOf(
 }
 
 /** Compares two info_hashes in byte order. */
-export function compareHashes(a: Int32Array, at: number, b: Int32Array, bt: number): number {
+export function compareHashes(a: ReadonlyWords, at: number, b: ReadonlyWords, bt: number): number {
   for (let i = 0; i < INFO_HASH_WORDS; i++) {
     const x = a[at + i]!
     const y = b[bt + i]!

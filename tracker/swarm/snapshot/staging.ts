@@ -11,6 +11,7 @@ import { uint53, words } from '../records/fields.ts'
 import {
   copyRecord,
   defineRecord,
+  type ReadonlyWords,
   toBytes,
   toWords,
   type ViewOf,
@@ -53,7 +54,7 @@ export class RestoreStaging {
   }
 
   /** True if exactly `count` chunks of the given restore are staged. */
-  hasAllChunksOfRestore(restoreId: Int32Array, count: number): boolean {
+  hasAllChunksOfRestore(restoreId: ReadonlyWords, count: number): boolean {
     return count === this.stagedChunks.length && restoreId.join() === this.restore.restoreId.join()
   }
 

@@ -9,7 +9,7 @@
 
 import { ACCESS_RECORD, COPIED_ACCESS_RECORD } from '../records/access.ts'
 import { CONTROL } from '../records/control.ts'
-import { areWordsEqual, copyRecord, copyWords, wordsOf } from '../records/record.ts'
+import { areWordsEqual, copyRecord, copyWords, type ReadonlyWords, wordsOf } from '../records/record.ts'
 import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import { type AccessOperation, EFFECT_ON_ENTRIES, isActiveAfter } from './list-operations.ts'
 import type { Store } from './store.ts'
@@ -31,7 +31,7 @@ export const MAX_INFO_HASHES_PER_ENTRY = 32_768
 const MAX_READ_TRIES = 1 << 24
 
 /** True if the lists allow the info_hash at words[at]. */
-export function isTorrentAllowed(store: Store, words: Int32Array, at: number): boolean {
+export function isTorrentAllowed(store: Store, words: ReadonlyWords, at: number): boolean {
   const { control, controlWords } = store
   if (control.activeAccessLists === 0) return true
   for (let tries = 0; tries < MAX_READ_TRIES; tries++) {
@@ -204,7 +204,7 @@ function setMembership(store: Store, list: AccessList, hashes: Int32Array, at: n
 }
 
 /** Gives a record the info_hash at hashes[at] and its lists, and updates the index and the counts. */
-function writeRecord(store: Store, record: number, hashes: Int32Array, at: number, lists: number): void {
+function writeRecord(store: Store, record: number, hashes: ReadonlyWords, at: number, lists: number): void {
   const { control, accessRecords, accessIndex } = store
   const { words } = accessRecords.region
   const before = listsOf(store, record)
@@ -232,7 +232,7 @@ function addToChain(store: Store, record: number): void {
  * Returns the number of the record with the info_hash at words[at], or -1. While a shard copies the lists, it
  * may have two. The highest counts, because the order of a chain differs between replicas.
  */
-function findRecord(store: Store, words: Int32Array, at: number): number {
+function findRecord(store: Store, words: ReadonlyWords, at: number): number {
   const { accessRecords, accessIndex } = store
   let found = -1
   let record = accessIndex[headOffsetOf(store, words, at)]! - 1
@@ -249,7 +249,7 @@ function listsOf(store: Store, record: number): number {
   return record < 0 ? 0 : store.accessRecords.peek(record).lists
 }
 
-function headOffsetOf(store: Store, words: Int32Array, at: number): number {
+function headOffsetOf(store: Store, words: ReadonlyWords, at: number): number {
   return (store.hashInfoHash(words, at) >>> 1) % chainCountOf(store)
 }
 

@@ -2,6 +2,8 @@
 // to clients (RFC 6890, RFC 4291, RFC 4193). Addresses are network-order bytes read as native words. Like the
 // rest of the table (layout.ts), this assumes a little-endian machine.
 
+import type { ReadonlyWords } from '../records/record.ts'
+
 export const PUBLIC_ADDRESS = 0
 /**
  * Reachable only within a private network: RFC 1918, loopback, link-local, shared (RFC 6598) and unique local
@@ -57,7 +59,7 @@ export function classifyIpv6Address(a0: number, a1: number, a2: number, a3: numb
 }
 
 /** Classifies the address at words[at], which has one word for IPv4 and four for IPv6. */
-export function classifyAddress(words: Int32Array, at: number, v6: boolean): number {
+export function classifyAddress(words: ReadonlyWords, at: number, v6: boolean): number {
   return v6
     ? classifyIpv6Address(words[at]!, words[at + 1]!, words[at + 2]!, words[at + 3]!)
     : classifyIpv4Address(words[at]!)

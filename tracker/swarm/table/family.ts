@@ -6,6 +6,7 @@
 
 import { invariant } from '@skep/wire/invariant.ts'
 import { CONTROL, UNIT_POOL } from '../records/control.ts'
+import type { ReadonlyWords } from '../records/record.ts'
 import { IPV4_PEER, PEER_DETAILS } from '../records/torrent.ts'
 import type { DirectoryAllocator } from './directory.ts'
 import type { Hashing } from './hashing.ts'
@@ -137,7 +138,7 @@ export class PeerSetPool {
   }
 
   /** Writes all of a peer besides its key. Its details are at words[details], or zero if that is -1. */
-  writePeer(unit: number, timeBucket: number, tag: number, words: Int32Array, details: number): void {
+  writePeer(unit: number, timeBucket: number, tag: number, words: ReadonlyWords, details: number): void {
     this.setTimeBucket(unit, timeBucket)
     this.unitInt32s[unit * this.wordsPerUnit + this.tagOffset] = tag
     if (!this.hasDetails) return
@@ -151,7 +152,7 @@ export class PeerSetPool {
   }
 
   /** Sets `lookupKey` to the address at words[at] and a port, both in network byte order. */
-  setLookupEndpoint(words: Int32Array, at: number, port: number): void {
+  setLookupEndpoint(words: ReadonlyWords, at: number, port: number): void {
     const addressWords = this.uint16sPerKey >> 1
     for (let i = 0; i < addressWords; i++) this.lookupKeyWords[i] = words[at + i]!
     this.lookupKeyWords[addressWords] = port

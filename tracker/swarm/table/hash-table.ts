@@ -9,6 +9,7 @@ import {
   copyWords,
   type EditableView,
   type Fields,
+  type ReadonlyWords,
   type RecordType,
   type View,
   wordsOf,
@@ -171,7 +172,7 @@ export class HashTable<F extends LinkedFields, K extends Fields>
     writeWord(region, previous, words[offset]!)
   }
 
-  private chainOf(words: Int32Array, keyOffset: number, chainCount = this.capacity): number {
+  private chainOf(words: ReadonlyWords, keyOffset: number, chainCount = this.capacity): number {
     return this.tableMemory.hashing.hashWords(words, keyOffset, this.keyType.wordCount) & (chainCount - 1)
   }
 }

@@ -5,6 +5,8 @@
 // Faster keyed hashes are not safe here. MurmurHash has collisions that do not depend on the key, and
 // universal hashing does not resist an attacker who measures response times.
 
+import type { ReadonlyWords } from '../records/record.ts'
+
 /** Mixes one word into the hash `h`. It is fast, but does not resist chosen collisions. */
 export function mixWordIntoHash(h: number, word: number): number {
   let x = Math.imul(h ^ word, 0x85ebca6b)
@@ -13,7 +15,7 @@ export function mixWordIntoHash(h: number, word: number): number {
 }
 
 export class Hashing {
-  declare private readonly key: Int32Array
+  declare private readonly key: ReadonlyWords
   declare private readonly sharedVersion: Int32Array
   /**
    * The cluster version when the hash key was last loaded from shared memory, or -1 if it has not been
@@ -37,7 +39,7 @@ export class Hashing {
   private cachedIdentityTagHash = 0
 
   /** `key` is read again whenever the first word of `sharedVersion` has changed. */
-  constructor(key: Int32Array, sharedVersion: Int32Array = new Int32Array(1)) {
+  constructor(key: ReadonlyWords, sharedVersion: Int32Array = new Int32Array(1)) {
     this.key = key
     this.sharedVersion = sharedVersion
   }
@@ -57,7 +59,7 @@ export class Hashing {
   }
 
   /** Hashes the info_hash at words[at]. */
-  hashInfoHash(words: Int32Array, at: number): number {
+  hashInfoHash(words: ReadonlyWords, at: number): number {
     if (this.clusterVersion !== this.sharedVersion[0]) this.reloadHashKey()
     return this.halfSipHash(words, at, 5)
   }
@@ -95,13 +97,13 @@ export class Hashing {
   }
 
   /** Hashes `n` words starting at words[at]. */
-  hashWords(words: Int32Array, at: number, n: number): number {
+  hashWords(words: ReadonlyWords, at: number, n: number): number {
     if (this.clusterVersion !== this.sharedVersion[0]) this.reloadHashKey()
     return this.halfSipHash(words, at, n)
   }
 
   /** HalfSipHash-1-3 of `n` words starting at words[at]. */
-  private halfSipHash(words: Int32Array, at: number, n: number): number {
+  private halfSipHash(words: ReadonlyWords, at: number, n: number): number {
     let v0 = this.sipKey0
     let v1 = this.sipKey1
     let v2 = this.sipKey2 ^ 0x6c796765

@@ -73,7 +73,7 @@ export class RecordArray<F extends Fields> {
   /** Returns the view for writing. Call it again in each log entry, because a snapshot may have begun. */
   edit(record: View<F>): EditableView<F> {
     this.region.copyBeforeWrite(record.offset, this.wordCount)
-    return record
+    return record as EditableView<F>
   }
 
   /** Like `edit`, for a record that may never have been written. */

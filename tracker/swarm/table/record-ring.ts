@@ -3,6 +3,7 @@
 import type { int32 } from '../records/fields.ts'
 import {
   copyRecord,
+  type EditableRecord,
   type EditableView,
   type Fields,
   type RecordType,
@@ -59,7 +60,7 @@ export class RecordRing<F extends ChecksummedFields> extends RecordArray<F> impl
 /**
  * Sets a record's first word to a checksum of the others and of its `position`, such as a sequence number.
  */
-export function setChecksum(record: RecordView, position: number): void {
+export function setChecksum(record: EditableRecord, position: number): void {
   record.memory.words[record.offset] = checksumOf(record, position)
 }
 
@@ -72,7 +73,7 @@ function checksumOf({ memory: { words }, offset, wordCount }: RecordView, positi
 /**
  * Copies a record on any thread. Returns false if it is being written, or is not yet loaded from a snapshot.
  */
-export function tryCopyChecksummed(from: RecordView, position: number, into: RecordView): boolean {
+export function tryCopyChecksummed(from: RecordView, position: number, into: EditableRecord): boolean {
   copyRecord(from, into)
   return into.memory.words[into.offset] === checksumOf(into, position)
 }

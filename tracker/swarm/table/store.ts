@@ -19,7 +19,13 @@ import {
 import { CONTROL, type Control } from '../records/control.ts'
 import { COUNTER_NAMES, type Counter } from '../records/counters.ts'
 import { CREDENTIAL } from '../records/credential.ts'
-import { type CursorOf, type EditableViewOf, toBytes, type ViewOf } from '../records/record.ts'
+import {
+  type CursorOf,
+  type EditableViewOf,
+  type ReadonlyWords,
+  toBytes,
+  type ViewOf,
+} from '../records/record.ts'
 import {
   EXTENSION,
   INDEXED_TAG,
@@ -302,7 +308,7 @@ export class Store {
   }
 
   /** Returns the hash of an info_hash, which selects its first index slot after masking. */
-  hashInfoHash(words: Int32Array, at: number): number {
+  hashInfoHash(words: ReadonlyWords, at: number): number {
     return this.hashing.hashInfoHash(words, at)
   }
 
@@ -311,7 +317,7 @@ export class Store {
    * `lastLookupSeqlockValue` if it is found. `guess` is the offset of a record to try first
    * (tracker/swarm/machine/prefetch.ts).
    */
-  findTorrentOffset(words: Int32Array, at: number, guess = -1): number {
+  findTorrentOffset(words: ReadonlyWords, at: number, guess = -1): number {
     return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)
   }
 
@@ -319,7 +325,7 @@ export class Store {
    * True if the torrent record `k` is in use and has the info_hash at words[at]. It loads the seqlock
    * sequence first, because the record may be reused for another torrent at any time.
    */
-  private hasInfoHash(k: number, words: Int32Array, at: number): boolean {
+  private hasInfoHash(k: number, words: ReadonlyWords, at: number): boolean {
     const T = this.torrentRecords
     this.lastLookupSeqlockValue = Atomics.load(T, k + SEQLOCK)
     const head = (T[k]! ^ words[at]!) | (T[k + 1]! ^ words[at + 1]!) | (T[k + 2]! ^ words[at + 2]!)
@@ -328,7 +334,7 @@ export class Store {
     )
   }
 
-  private searchIndex(words: Int32Array, at: number): number {
+  private searchIndex(words: ReadonlyWords, at: number): number {
     const hash = this.hashInfoHash(words, at)
     const level = this.controlWords[INDEX_LOG2_SIZE]!
     const k = this.probeIndex(words, at, hash, level)
@@ -337,7 +343,7 @@ export class Store {
     return old === 0 ? -1 : this.probeIndex(words, at, hash, old)
   }
 
-  private probeIndex(words: Int32Array, at: number, hash: number, level: number): number {
+  private probeIndex(words: ReadonlyWords, at: number, hash: number, level: number): number {
     const T = this.torrentRecords
     const index = this.torrentIndex
     const base = 1 << level

@@ -8,7 +8,13 @@
 import { v1InfoHashOf } from '../../accounting/hybrid-pairs.ts'
 import { CONTROL, type Control } from '../../records/control.ts'
 import { int32, words } from '../../records/fields.ts'
-import { copyWords, defineRecord, type EditableViewOf, toBytes } from '../../records/record.ts'
+import {
+  copyWords,
+  defineRecord,
+  type EditableViewOf,
+  type ReadonlyWords,
+  toBytes,
+} from '../../records/record.ts'
 import { INFO_HASH_WORDS } from '../../records/torrent.ts'
 import { Hashing } from '../../table/hashing.ts'
 import { REQUEST_SAMPLES } from '../../table/layout.ts'
@@ -106,13 +112,13 @@ export class ShardRoutes {
    * Returns the slot of the info_hash at words[at]. A registered hybrid torrent has the slot of its v1
    * info_hash. Returns 0 while there is no topology.
    */
-  slotOf(words: Int32Array, at: number): number {
+  slotOf(words: ReadonlyWords, at: number): number {
     const v1Hash = v1InfoHashOf(this.store, words, at)
     return v1Hash === null ? this.unpairedSlotOf(words, at) : this.unpairedSlotOf(v1Hash, 0)
   }
 
   /** Like `slotOf`, but ignores the registered hybrid torrents. */
-  unpairedSlotOf(words: Int32Array, at: number): number {
+  unpairedSlotOf(words: ReadonlyWords, at: number): number {
     const hashing = this.ringHashing ?? this.loadRingKey()
     return hashing === null ? 0 : slotAtPosition(hashing.hashInfoHash(words, at))
   }
@@ -129,7 +135,7 @@ export class ShardRoutes {
   }
 
   /** True if this shard serves the info_hash at words[at]. */
-  servesInfoHash(words: Int32Array, at: number): boolean {
+  servesInfoHash(words: ReadonlyWords, at: number): boolean {
     return (
       !this.isSharded ||
       (this.serves(this.slotOf(words, at)) && !this.hybridMove?.prefixes.includes(words[at]!))
@@ -144,7 +150,7 @@ export class ShardRoutes {
   /**
    * True if the info_hash at words[at] is in a slot that has moved away, and a purge will delete its data.
    */
-  isLeftover(words: Int32Array, at: number): boolean {
+  isLeftover(words: ReadonlyWords, at: number): boolean {
     const state = this.state()
     if (state.purgeCursor === null) return false
     const slot = this.slotOf(words, at)
