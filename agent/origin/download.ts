@@ -127,9 +127,8 @@ export class Download {
     }
     // A failed write may have left a part of its bytes.
     if (this.furthestBytes > 0) await onDisk(handle.truncate(this.writtenBytes))
-    const buffer = Buffer.allocUnsafe(
-      range.end - range.start < WRITE_BYTES ? range.end - range.start : WRITE_BYTES,
-    )
+    const expectedBytes = Number.isNaN(range.end) ? Number.POSITIVE_INFINITY : range.end - range.start
+    const buffer = Buffer.allocUnsafe(Math.min(expectedBytes, WRITE_BYTES))
     let bufferedBytes = 0
     const flush = async (): Promise<void> => {
       const bytes = buffer.subarray(0, bufferedBytes)

@@ -154,7 +154,8 @@ export class TorrentExecutor {
     this.reconcile()
   }
 
-  private take(step: Exclude<Step, 'wait'>): Promise<unknown> | void {
+  /** Starts a step. Returns a promise unless the step is done at once. */
+  private take(step: Exclude<Step, 'wait'>): unknown {
     const { model, swarm } = this
     const { record } = model
     switch (step) {
