@@ -87,6 +87,11 @@ function viteConfig(outDir: string): InlineConfig {
                 name: 'licenses',
                 config: () => ({ build: { license: { fileName: 'licenses-worker.txt' } } }),
               },
+              {
+                // vite-plugin-pwa asks for one file with an option that Rolldown has deprecated.
+                name: 'single-file',
+                outputOptions: ({ inlineDynamicImports: _, ...rest }) => ({ ...rest, codeSplitting: false }),
+              },
             ],
           },
           globPatterns: ['**/*.{js,css,html,svg}'],
