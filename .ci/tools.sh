@@ -1,10 +1,15 @@
 # Installs the tools that some stages need. Sourced by ./run.
 
+# Waits for other stages, as aptGet in testing/tools/packages.ts does, because APT fails if it runs twice at once.
+install_packages() {
+  flock /var/lib/apt/ apt-get update -qq
+  DEBIAN_FRONTEND=noninteractive flock /var/lib/apt/ apt-get install -y -qq --no-install-recommends "$@"
+}
+
 # Installs the programs that the slow tests need. If one cannot be installed, its tests fail and name it.
 install_test_tools() {
   if ! command -v mktorrent >/dev/null || ! command -v mergerfs >/dev/null || ! command -v unzip >/dev/null; then
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends mktorrent mergerfs e2fsprogs unzip
+    install_packages mktorrent mergerfs e2fsprogs unzip
   fi
   # Any recent Go downloads the exact version that lib/raft/core/go.mod names.
   if ! command -v go >/dev/null; then
@@ -18,8 +23,7 @@ install_test_tools() {
 # For building rqbit, which no package index has as a program.
 install_rust() {
   if ! pkg-config --exists openssl || ! command -v cc >/dev/null; then
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends gcc libc6-dev libssl-dev pkg-config
+    install_packages gcc libc6-dev libssl-dev pkg-config
   fi
   if ! command -v cargo >/dev/null; then
     local prefix=$PWD/node_modules/.cache/rust
@@ -30,12 +34,12 @@ install_rust() {
 
 install_firefox() {
   if ! command -v firefox-esr >/dev/null; then
-    apt-get update -qq
-    DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends firefox-esr
+    install_packages firefox-esr
   fi
 }
 
 install_pwa() {
-  [[ pwa/node_modules/.package-lock.json -nt pwa/package-lock.json ]] || npm --prefix pwa ci --no-fund --no-audit
+  flock pwa/ bash -c '[[ pwa/node_modules/.package-lock.json -nt pwa/package-lock.json ]] ||
+    npm --prefix pwa ci --no-fund --no-audit'
 }
-export -f install_test_tools install_rust install_firefox install_pwa
+export -f install_packages install_test_tools install_rust install_firefox install_pwa

@@ -9,11 +9,10 @@ import { test } from 'node:test'
 import { installClients } from '@skep/testing/harness/clients/install.ts'
 import { startClientTracker } from '@skep/testing/harness/clients/pairs.ts'
 import { availableClients, CLIENTS } from '@skep/testing/harness/clients/programs.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { installDante } from './dante.ts'
 import { Fixture } from './fixture.ts'
 import { availableMoreClients, installMoreClients, MORE_CLIENTS } from './more-clients.ts'
@@ -41,7 +40,7 @@ const { folder, options } = await enterSuite<Options>(command, {
   async prepare({ install, quick }) {
     if (install && !quick) await installDante()
     if (install) await installClients(print)
-    if (install && !hasProgram('nft')) installPackages(['nftables'], print)
+    if (install) installPrograms('nft')
     if (install && !quick) await installMoreClients()
   },
 })

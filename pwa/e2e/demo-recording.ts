@@ -9,8 +9,7 @@ import { parseArgs } from 'node:util'
 import { chromium, type Page } from '@playwright/test'
 import { launchOptions } from '@skep/testing/harness/chromium.ts'
 import { startDemo } from '@skep/testing/harness/demo.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 
 const MAX_BYTES = 1_500_000
 const VIEWPORT = { width: 1240, height: 770 }
@@ -32,7 +31,7 @@ if (values.help) console.log(HELP)
 else await record(values.out)
 
 async function record(path: string): Promise<void> {
-  if (!hasProgram('img2webp')) installPackages(['webp'], console.log)
+  installPrograms('img2webp')
   await using demo = await startDemo()
   await using browser = await chromium.launch(launchOptions())
   const page = await browser.newPage({ viewport: VIEWPORT, colorScheme: 'light' })

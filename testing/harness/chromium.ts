@@ -1,7 +1,7 @@
 // Finds or installs Chromium, and says how Playwright launches it.
 
 import { execFileSync } from 'node:child_process'
-import { installPackages } from '../tools/packages.ts'
+import { installPrograms } from './install.ts'
 import { hasProgram } from './processes.ts'
 
 /** Chromium reads only the last `--disable-features`, so this list replaces Playwright's own. */
@@ -32,7 +32,7 @@ const DISABLED_FEATURES = [
 export function findChromium(): string {
   const named = process.env.SKEP_E2E_CHROMIUM
   if (named !== undefined) return named
-  if (!hasProgram('chromium')) installPackages(['chromium'], console.log)
+  installPrograms('chromium')
   if (!hasProgram('chromium')) throw new Error('Chromium was not found; set SKEP_E2E_CHROMIUM to its path')
   return execFileSync('sh', ['-c', 'command -v chromium'], { encoding: 'utf8' }).trim()
 }

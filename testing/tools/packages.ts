@@ -128,11 +128,17 @@ export function aptGet(args: readonly string[], cwd?: string): string {
 
 /**
  * Installs Debian packages. Does nothing without root or apt-get, and the tests that need them are then
- * skipped.
+ * skipped. Even with an empty list it waits for the calls of other suites, because a program is on the PATH
+ * before its installation has finished.
  */
 export function installPackages(packages: readonly string[], print: (line: string) => void): void {
-  if (packages.length === 0 || process.getuid?.() !== 0) return
-  if (spawnSync('apt-get', ['--version']).error) return
+  if (process.getuid?.() !== 0) return
+  try {
+    aptGet(['--version'])
+  } catch {
+    return
+  }
+  if (packages.length === 0) return
   print(`installing ${packages.join(', ')}`)
   try {
     aptGet(['update', '-qq'])

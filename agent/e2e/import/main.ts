@@ -7,10 +7,10 @@ import { join } from 'node:path'
 import { after, describe, test } from 'node:test'
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { type RunningAgent, startAgent } from '@skep/testing/harness/agent.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { HAS_NAME_PATTERN, summarize } from '@skep/testing/harness/scenarios.ts'
-import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
+import { enterSuite, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { encode } from '@skep/wire/bittorrent/bencode.ts'
 import { startFakeTracker } from '../../discovery/trackers/sim/tracker.ts'
 import { type OtherClient, openQbittorrent, openTransmission, waitForFileList } from './clients.ts'
@@ -276,7 +276,7 @@ const command = suiteCommand('import', 'Imports the libraries of qBittorrent and
   .option('--unstable', "Also import from the qBittorrent of Debian's unstable suite.")
 
 const { folder, options } = await enterSuite<{ full?: true; unstable?: true }>(command)
-if (!PROGRAMS.every(hasProgram)) installPackages(PROGRAMS, print)
+installPrograms(...PROGRAMS)
 for (const program of PROGRAMS) if (!hasProgram(program)) skipSuite(program, 'install the Debian package')
 const tracker = await startFakeTracker()
 after(() => tracker.close())

@@ -8,15 +8,15 @@ import { createServer } from 'node:http'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { startAgent } from '@skep/testing/harness/agent.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
-import { hasProgram, logTail, runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
+import { logTail, runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
 import { installMiniupnpd, type MiniupnpdOptions, startMiniupnpd } from '@skep/testing/harness/router.ts'
 import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
 import { runSkep, skepCommand } from '@skep/testing/harness/skep.ts'
-import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { enterSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { httpGet, startTracker } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import type { ListResult } from '@skep/wire/agent/control.ts'
 import type { ReachabilityState } from '@skep/wire/agent/reachability.ts'
 import { decodeAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
@@ -264,7 +264,7 @@ const { folder } = await enterSuite(command, {
   namespaces: 'required',
   async prepare() {
     // The package nftables also provides the libraries that miniupnpd needs.
-    if (!hasProgram('nft')) installPackages(['nftables'], print)
+    installPrograms('nft')
     await installMiniupnpd()
   },
 })

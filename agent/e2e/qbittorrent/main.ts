@@ -3,11 +3,11 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { HAS_NAME_PATTERN, summarize } from '@skep/testing/harness/scenarios.ts'
-import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { enterSuite, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { makeContent, writeTorrent } from '@skep/testing/harness/torrent.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { startFakeTracker } from '../../discovery/trackers/sim/tracker.ts'
 import { CONSUMERS } from './consumers.ts'
 import { compareCpu } from './cpu.ts'
@@ -39,7 +39,7 @@ const command = suiteCommand('qbittorrent', "Tests the agent's qBittorrent Web A
 )
 
 const { folder, options } = await enterSuite<{ full?: true }>(command)
-if (!hasProgram('qbittorrent-nox')) installPackages(['qbittorrent-nox'], print)
+installPrograms('qbittorrent-nox')
 if (!hasProgram('qbittorrent-nox')) skipSuite('qbittorrent-nox', 'install the Debian package')
 const offersAll = options.full || HAS_NAME_PATTERN
 

@@ -10,20 +10,19 @@ import { after, before, describe, test } from 'node:test'
 import { installClients } from '@skep/testing/harness/clients/install.ts'
 import { availableClients, startClient } from '@skep/testing/harness/clients/programs.ts'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { buildNetwork, type Host } from '@skep/testing/harness/network.ts'
 import { unpackNginx } from '@skep/testing/harness/nginx.ts'
-import { hasProgram, runProgram, spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
+import { runProgram, spawnProgram, type WatchedProcess } from '@skep/testing/harness/processes.ts'
 import { HAS_NAME_PATTERN } from '@skep/testing/harness/scenarios.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
 import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { checkProxiedLink } from './proxied.ts'
 import { checkUnlisted } from './unlisted.ts'
-import { checkZip, ZIP_PACKAGES } from './zip.ts'
+import { checkZip, ZIP_PROGRAMS } from './zip.ts'
 
 const TIMEOUT_MS = 120_000
-const PACKAGES = { tcpdump: 'tcpdump', ...ZIP_PACKAGES }
 const CLIENT_NAMES = ['libtorrent', 'transmission', 'aria2']
 
 const command = suiteCommand(
@@ -33,8 +32,7 @@ const command = suiteCommand(
 const { folder, options } = await enterSuite<{ full?: true }>(command, {
   namespaces: 'required',
   async prepare() {
-    const missing = Object.entries(PACKAGES).flatMap(([program, name]) => (hasProgram(program) ? [] : name))
-    if (missing.length > 0) installPackages(missing, print)
+    installPrograms('tcpdump', ...ZIP_PROGRAMS)
     await installClients(print)
     await unpackNginx()
   },

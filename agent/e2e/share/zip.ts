@@ -8,14 +8,7 @@ import { freePort } from '@skep/testing/harness/ports.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { print } from '@skep/testing/harness/suite.ts'
 
-/** The Debian package of each program. */
-export const ZIP_PACKAGES = {
-  curl: 'curl',
-  unzip: 'unzip',
-  '7z': 'p7zip-full',
-  bsdtar: 'libarchive-tools',
-  jar: 'default-jdk-headless',
-}
+export const ZIP_PROGRAMS = ['curl', 'unzip', '7z', 'bsdtar', 'jar']
 
 /** Each command, and what it restores, as a format of `find -printf`. `jar` uses `ZipInputStream`. */
 const READERS = {

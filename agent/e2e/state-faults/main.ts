@@ -6,23 +6,22 @@ import { appendFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { integerArgumentParser } from '@skep/runtime/command.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { hasProgram, logTail } from '@skep/testing/harness/processes.ts'
 import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
 import { onFailure } from '@skep/testing/harness/scenarios.ts'
 import {
   enterSuite,
   nameListParser,
-  print,
   seedOption,
   skipSuite,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { CASES } from './cases.ts'
 import { Fixture } from './fixture.ts'
 import { FAULT_NAMES, type FaultName, Sequence } from './sequence.ts'
 
-const PACKAGES_BY_PROGRAM = { strace: 'strace', chattr: 'e2fsprogs' }
+const PROGRAMS = ['strace', 'chattr']
 const PRINTED_STEPS = 8
 
 type Options = {
@@ -55,10 +54,6 @@ const command = suiteCommand(
   .option('--tree <directory>', 'Installed checkout whose agent is tested. Default: this one.')
   .option('--real-timers', 'Let the fixed cases wait five minutes for the periodic save of the counters.')
 
-function missingPackages(): string[] {
-  return Object.entries(PACKAGES_BY_PROGRAM).flatMap(([program, name]) => (hasProgram(program) ? [] : [name]))
-}
-
 function listScenarios({ seed: first, seeds, faults, realTimers }: Options): Scenario[] {
   const scenarios: Scenario[] = Object.entries(CASES).map(([name, run]) => ({
     name,
@@ -79,9 +74,9 @@ function listScenarios({ seed: first, seeds, faults, realTimers }: Options): Sce
 
 const { folder, options } = await enterSuite<Options>(command, {
   namespaces: 'required',
-  prepare: async () => installPackages(missingPackages(), print),
+  prepare: async () => installPrograms(...PROGRAMS),
 })
-for (const name of missingPackages()) skipSuite(name, 'not installed')
+for (const name of PROGRAMS) if (!hasProgram(name)) skipSuite(name, 'not installed')
 execFileSync('ip', ['link', 'set', 'lo', 'up'])
 const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
 const treeFlag = options.tree === undefined ? '' : ` --tree ${tree.root}`

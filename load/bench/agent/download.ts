@@ -4,10 +4,11 @@
 import assert from 'node:assert/strict'
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
-import { hasProgram, runProgram } from '@skep/testing/harness/processes.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import { skepCommand } from '@skep/testing/harness/skep.ts'
-import { installPackages, webTorrentPackages } from '@skep/testing/tools/packages.ts'
+import { webTorrentPackages } from '@skep/testing/tools/packages.ts'
 import type { Bench, Scenario } from '../runner.ts'
 import { makeContent } from './content.ts'
 import { PageReserve } from './page-reserve.ts'
@@ -82,7 +83,7 @@ export const DOWNLOAD_SCENARIO: Scenario = {
   description: 'skep download from a libtorrent seeder: the whole process, with default settings',
   async prepare({ rivals }) {
     await Libtorrent.install()
-    if (rivals.includes('aria2') && !hasProgram('aria2c')) installPackages(['aria2'], console.error)
+    if (rivals.includes('aria2')) installPrograms('aria2c')
     if (rivals.includes('webtorrent')) await webTorrentPackages()
   },
   run: measureDownloads,

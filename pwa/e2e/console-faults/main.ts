@@ -7,12 +7,12 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { chromium, expect, type Page } from '@playwright/test'
 import { findChromium, launchOptions } from '@skep/testing/harness/chromium.ts'
 import { PROBE_TIMEOUT_MS } from '@skep/testing/harness/cluster/health.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
 import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { callControl } from '@skep/testing/harness/tracker.ts'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { EVENT_STOPPED } from '@skep/wire/tracker/udp-tracker.ts'
 import { type ClusterReplica, startCluster } from '../support/agent.ts'
 import { dropPackets } from '../support/link-faults.ts'
@@ -27,7 +27,7 @@ const RECOVERED = /^(healthy|degraded(?!.*not serving))/i
 
 await enterSuite(suiteCommand('console-faults', "Tests the tracker's web UI under faults."), {
   namespaces: 'required',
-  prepare: async () => [findChromium(), installPackages(['nftables'], print)],
+  prepare: async () => [findChromium(), installPrograms('nft')],
 })
 runIpCommand('link', 'set', 'lo', 'up')
 const browser = await chromium.launch(launchOptions())

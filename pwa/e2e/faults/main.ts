@@ -8,11 +8,10 @@ import { after, describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from '@playwright/test'
 import { AgentClient } from '@skep/testing/harness/agent-client.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { runIpCommand } from '@skep/testing/harness/network.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { enterSuite, numberRangeParser, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { until, withTimeout } from '@skep/testing/harness/wait.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import { browserLaunchOptions, launchBrowser } from '../support/browser.ts'
 import { connectTo } from '../support/library.ts'
 import { dropPackets, limitRate } from '../support/link-faults.ts'
@@ -34,7 +33,7 @@ const { options } = await enterSuite<{ seconds: number }>(
     namespaces: 'required',
     async prepare() {
       browserLaunchOptions()
-      if (!hasProgram('nft')) installPackages(['nftables'], print)
+      installPrograms('nft')
     },
   },
 )

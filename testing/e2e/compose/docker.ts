@@ -2,11 +2,11 @@
 
 import { globSync, mkdirSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { hasProgram, runProgram, startProgram } from '@skep/testing/harness/processes.ts'
-import { print } from '@skep/testing/harness/suite.ts'
+import { installPrograms } from '@skep/testing/harness/install.ts'
+import { runProgram, startProgram } from '@skep/testing/harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 import { installCondaProgram } from '@skep/testing/tools/conda.ts'
-import { bootstrapDebian, installPackages, unpackDebianPackages } from '@skep/testing/tools/packages.ts'
+import { bootstrapDebian, unpackDebianPackages } from '@skep/testing/tools/packages.ts'
 import { ARCHITECTURES } from '../../../tools/release/names.ts'
 import { installLockedPackages } from '../../../tools/release/platform.ts'
 import { ROOT } from '../../../tools/release/version.ts'
@@ -40,11 +40,7 @@ function fillNpmCache(): Promise<string> {
 /** Downloads what is not cached. Call it first outside the namespaces. */
 export async function installDocker() {
   // dmsetup brings a library that the daemon needs.
-  const programs = ['containerd', 'runc', 'iptables', 'dmsetup', 'debootstrap']
-  installPackages(
-    programs.filter((name) => !hasProgram(name)),
-    print,
-  )
+  installPrograms('containerd', 'runc', 'iptables', 'dmsetup', 'debootstrap')
   await bootstrapDebian()
   return {
     docker: await unpackDebianPackages('docker', ['docker.io']),

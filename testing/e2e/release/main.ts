@@ -15,12 +15,13 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
-import { hasProgram, runProgram } from '@skep/testing/harness/processes.ts'
+import { runProgram } from '@skep/testing/harness/processes.ts'
 import { HAS_NAME_PATTERN, setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
-import { enterSuite, print, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { enterSuite, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { requireKubeTools } from '@skep/testing/tools/kube.ts'
-import { installPackages, unpackNpmPackage } from '@skep/testing/tools/packages.ts'
+import { unpackNpmPackage } from '@skep/testing/tools/packages.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
 import type { ImageConfig } from '../../../tools/release/archive.ts'
 import { buildImage } from '../../../tools/release/image.ts'
@@ -225,10 +226,7 @@ async function testImageBuilder(all: Installations): Promise<string> {
 
 /** Builds the Dockerfile without a registry. */
 async function testDockerfile(all: Installations): Promise<string> {
-  installPackages(
-    ['buildah', 'debootstrap'].filter((name) => !hasProgram(name)),
-    print,
-  )
+  installPrograms('buildah', 'debootstrap')
   const storage = ['--storage-driver=vfs', `--root=${all.folder}/images`, `--runroot=${all.folder}/run`]
   const buildah = async (...args: string[]) => (await run(['buildah', ...storage, ...args], ROOT)).trim()
   const base = await buildah('from', 'scratch')

@@ -4,11 +4,10 @@
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { installPrograms } from '@skep/testing/harness/install.ts'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { installMiniupnpd } from '@skep/testing/harness/router.ts'
 import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
-import { installPackages } from '@skep/testing/tools/packages.ts'
 import type { Sample } from '../../report.ts'
 import type { Scenario } from '../../runner.ts'
 import { median } from '../../statistics.ts'
@@ -31,7 +30,6 @@ type WanScenario = Pick<Scenario, 'name' | 'description' | 'whenQuick'> & {
 }
 
 const MAX_CONCURRENT_ROUNDS = 3
-const DEBIAN_PACKAGE_BY_PROGRAM = { 'transmission-cli': 'transmission-cli', nft: 'nftables' }
 const HOME: HostOptions = { upMegabits: 20, downMegabits: 100, delayMs: 10 }
 const CLOSED_HOME: HostOptions = { ...HOME, router: 'closed' }
 /** Time between the arrivals of two peers. It is enough for an announce and a port mapping. */
@@ -259,11 +257,7 @@ const SCENARIOS: readonly WanScenario[] = [
 ]
 
 async function installTools(): Promise<void> {
-  const missing = Object.entries(DEBIAN_PACKAGE_BY_PROGRAM).filter(([program]) => !hasProgram(program))
-  installPackages(
-    missing.map(([, name]) => name),
-    console.log,
-  )
+  installPrograms('transmission-cli', 'nft')
   await Libtorrent.install()
   await installMiniupnpd()
 }
