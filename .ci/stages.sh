@@ -4,8 +4,7 @@
 export CI=true
 
 stages=()
-waiting_stages=()
-declare -A default_command full_command
+declare -A default_command full_command is_concurrent
 
 stage() {
   stages+=("$1")
@@ -13,9 +12,9 @@ stage() {
   full_command[$1]=${3:-$2}
 }
 
-waiting_stage() {
+concurrent_stage() {
   stage "$@"
-  waiting_stages+=("$1")
+  is_concurrent[$1]=true
 }
 
 usage() {
@@ -49,23 +48,33 @@ run_stage() {
 
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
 
-run_default_tier() {
-  for name in "${stages[@]}"; do
-    if [[ $name == "${waiting_stages[0]}" ]]; then
-      (
-        trap stop_jobs EXIT
-        for name in "${waiting_stages[@]}"; do run_stage "$name"; done
-      ) >"$logs/waiting" 2>&1 &
-    elif [[ -n ${default_command[$name]} && " ${waiting_stages[*]} " != *" $name "* ]]; then
+# Runs a stage in the background, and prints its output in one piece when it has ended.
+start_stage() {
+  echo "started $1"
+  (
+    trap stop_jobs EXIT
+    run_stage "$1" >"$logs/$1.out" 2>&1
+    flock "$logs" cat "$logs/$1.out"
+  ) &
+}
+
+# Runs the named stages, and up to $1 of the concurrent ones at a time.
+run_stages() {
+  local max_jobs=$1 name
+  for name in "${@:2}"; do
+    if [[ $max_jobs -eq 1 || -z ${is_concurrent[$name]:-} ]]; then
+      wait
       run_stage "$name"
+    else
+      while [[ $(jobs -pr | wc -l) -ge $max_jobs ]]; do wait -n || true; done
+      start_stage "$name"
     fi
   done
   wait
-  cat "$logs/waiting"
 }
 
 main() {
-  local tier=default selected=() lists=false named passed
+  local tier=default selected=() lists=false max_jobs=1 named passed
   for argument in "$@"; do
     case $argument in
       --full) tier=full ;;
@@ -95,11 +104,8 @@ main() {
   touch "$logs"/{errors,results,skipped}
   trap 'stop_jobs; rm -rf "$logs"' EXIT
 
-  if [[ $named -eq 0 && $tier == default ]]; then
-    run_default_tier
-  else
-    for name in "${selected[@]}"; do run_stage "$name"; done
-  fi
+  if [[ $named -eq 0 && $tier == default ]]; then max_jobs=${CI_JOBS:-4}; fi
+  run_stages "$max_jobs" "${selected[@]}"
 
   echo
   cat "$logs/results"
