@@ -2,15 +2,12 @@
 // atomically, and only if its revision has not changed.
 
 import { keysOf } from '@skep/wire/objects.ts'
-import {
-  AccessList,
-  AccessOperation,
-  AllowPrivateIps,
-  PasskeyMode,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeConsequences, supportsPreviews } from '@skep/wire/tracker/consequences.ts'
+import { fromSettingsMessage, toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
+import type { SettingValues } from '@skep/wire/tracker/settings.ts'
 import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
-import type { TorrentPolicy, TrackerClusterSpec } from '../api/types.ts'
+import type { TorrentPolicy } from '../api/types.ts'
 import type { ControlClientFactory } from './members.ts'
 
 /** Name of an access list. `Allow` and `Deny` list torrents, and `Networks` lists denied IP ranges. */
@@ -27,27 +24,10 @@ export type ObservedAccessList = {
 
 export type AccessListClient = ReturnType<typeof createAccessListClient>
 
-/** Cluster-wide settings that are also fields of the spec. */
-export type ManagedSettings = {
-  readonly [K in 'allowPrivate' | 'passkeys' | 'presence' | 'hideOwnPeers']?:
-    | TrackerClusterSpec[K]
-    | undefined
-} & { readonly [K in 'allowClients' | 'denyClients' | 'allowOrigins']?: string | undefined }
-
 const ACCESS_LIST_ENUM_BY_NAME = {
   Allow: AccessList.ALLOW,
   Deny: AccessList.DENY,
   Networks: AccessList.NETWORKS,
-} as const
-const ALLOW_PRIVATE_ENUM_BY_NAME = {
-  auto: AllowPrivateIps.AUTO,
-  on: AllowPrivateIps.ON,
-  off: AllowPrivateIps.OFF,
-} as const
-const PASSKEY_MODE_ENUM_BY_NAME = {
-  off: PasskeyMode.OFF,
-  optional: PasskeyMode.OPTIONAL,
-  required: PasskeyMode.REQUIRED,
 } as const
 const CALL_OPTIONS = { timeoutMs: 10_000 }
 
@@ -113,21 +93,11 @@ export function createAccessListClient(clients: ControlClientFactory) {
       const operation = (await canPreview(at)) ? AccessOperation.CLEAR : AccessOperation.OFF
       await clients(at).changeAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list], operation }, CALL_OPTIONS)
     },
-    async getSettings(at: ControlApiAddress): Promise<ManagedSettings> {
-      const { settings } = await clients(at).getSettings({}, CALL_OPTIONS)
-      return {
-        ...settings,
-        allowPrivate: enumName(ALLOW_PRIVATE_ENUM_BY_NAME, settings?.allowPrivateIps),
-        passkeys: enumName(PASSKEY_MODE_ENUM_BY_NAME, settings?.passkeys),
-      }
+    async getSettings(at: ControlApiAddress): Promise<Partial<SettingValues>> {
+      return fromSettingsMessage((await clients(at).getSettings({}, CALL_OPTIONS)).settings ?? {})
     },
-    async setSettings(at: ControlApiAddress, settings: ManagedSettings, report?: ReportConsequences) {
-      const { allowPrivate, passkeys, ...others } = settings
-      const request = {
-        ...others,
-        allowPrivateIps: allowPrivate && ALLOW_PRIVATE_ENUM_BY_NAME[allowPrivate],
-        passkeys: passkeys && PASSKEY_MODE_ENUM_BY_NAME[passkeys],
-      }
+    async setSettings(at: ControlApiAddress, settings: Partial<SettingValues>, report?: ReportConsequences) {
+      const request = toSettingsMessage(settings)
       if (await canPreview(at)) {
         const { preview } = await clients(at).changeSettings({ ...request, dryRun: true }, CALL_OPTIONS)
         const text = describeConsequences('ChangeSettings', {}, preview)
@@ -136,9 +106,4 @@ export function createAccessListClient(clients: ControlClientFactory) {
       await clients(at).changeSettings(request, CALL_OPTIONS)
     },
   }
-}
-
-/** Returns the name of the protobuf enum `value`, or undefined if it is unknown or missing. */
-function enumName<K extends string>(names: Record<K, number>, value?: number): K | undefined {
-  return keysOf(names).find((name) => names[name] === value)
 }

@@ -4,12 +4,13 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Code, ConnectError } from '@connectrpc/connect'
-import type { AccessListClient, ManagedSettings, ObservedAccessList } from './access-lists.ts'
+import type { SettingValues } from '@skep/wire/tracker/settings.ts'
+import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import { createDemoCluster, createRunningDemoPods, createTestContext } from './fixtures/context.ts'
 import { syncSettings } from './settings.ts'
 
 function fakeLeaderSettingsClient() {
-  const settings: ManagedSettings = { allowPrivate: 'auto', passkeys: 'optional' }
+  const settings: Partial<SettingValues> = { allowPrivate: 'auto', passkeys: 'optional' }
   const requests: string[] = []
   let networks: ObservedAccessList = { isEnabled: true, revision: 7, hexEntries: ['00'.repeat(20)] }
   const lists: Pick<AccessListClient, 'getSettings' | 'setSettings' | 'readList' | 'replaceList'> = {

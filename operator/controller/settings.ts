@@ -5,7 +5,6 @@
 import { Code, ConnectError } from '@connectrpc/connect'
 import { formatCount } from '@skep/wire/format.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
-import { keysOf } from '@skep/wire/objects.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { shardNumberOf } from '../api/labels.ts'
@@ -15,6 +14,15 @@ import { leaderOf } from './observe.ts'
 
 /** How often the spec's settings are reapplied, which reverts changes made with `skep ctl settings`. */
 const SETTINGS_RESYNC_INTERVAL_MS = 60_000
+const SETTINGS_IN_SPEC = [
+  'allowPrivate',
+  'passkeys',
+  'presence',
+  'hideOwnPeers',
+  'allowClients',
+  'denyClients',
+  'allowOrigins',
+] as const
 
 export async function syncSettings(
   context: ReconcileContext,
@@ -38,23 +46,16 @@ export async function syncSettings(
     return
   const at = leaderOf(context, resource)
   if (at === undefined) return
-  const { allowPrivate, passkeys, presence, hideOwnPeers, allowClients, denyClients, allowOrigins } =
-    withSpecDefaults(spec)
-  const clients = {
-    allowClients: allowClients?.join(),
-    denyClients: denyClients?.join(),
-    allowOrigins: allowOrigins?.join(),
-  }
-  const desired = { allowPrivate, passkeys, presence, hideOwnPeers, ...clients }
+  const fields = withSpecDefaults(spec)
   const current = await lists.getSettings(at)
-  const changed = keysOf(desired).filter(
-    // If the spec omits a setting, keep the value that was set with `skep ctl settings`.
-    (key) => desired[key] !== undefined && current[key] !== desired[key],
-  )
   const applied: string[] = []
-  for (const key of changed)
-    await lists.setSettings(at, { [key]: desired[key] }, consequenceRecorder(context.api, resource)).then(
-      () => applied.push(`${key} is ${desired[key]}`),
+  for (const key of SETTINGS_IN_SPEC) {
+    const field = fields[key]
+    const value = typeof field === 'object' ? field.join() : field
+    // If the spec omits a setting, keep the value that was set with `skep ctl settings`.
+    if (value === undefined || value === current[key]) continue
+    await lists.setSettings(at, { [key]: value }, consequenceRecorder(context.api, resource)).then(
+      () => applied.push(`${key} is ${value}`),
       // A cluster rejects a new setting until its upgrade is complete. That must not delay the others.
       async (error: unknown) => {
         const { code, rawMessage: message } = ConnectError.from(error)
@@ -67,6 +68,7 @@ export async function syncSettings(
         })
       },
     )
+  }
   if (applied.length > 0)
     await context.api.recordEvent({
       regarding: resource,

@@ -21,11 +21,7 @@ export function Access({ selected }: { selected: string }) {
   return (
     <div class="cards with-side">
       <RoleHint method="ChangeAccess" />
-      <Settings
-        title={t.clientLists}
-        names={['allowClients', 'denyClients', 'allowOrigins']}
-        hint={t.clientListsText}
-      />
+      <Settings title={t.clientLists} form="clients" hint={t.clientListsText} />
       <section>
         <nav class="sections" aria-label={t.access}>
           {ACCESS_LISTS.map((each) => (

@@ -33,7 +33,7 @@ export function Passkeys() {
     <div class="cards with-side">
       <RoleHint method="AddPasskey" />
       {clusterStatus.value.passkeys === 'PASSKEY_MODE_OFF' && <Warning>{t.passkeysOff}</Warning>}
-      <Settings title={t.rules} names={['passkeys', 'hideOwnPeers', 'presence']} />
+      <Settings title={t.rules} form="passkeys" />
       <section>
         <h2>{t.users}</h2>
         <Permitted method="AddPasskey">

@@ -1,6 +1,12 @@
 // Fields for the cluster's replicated settings. The tracker validates the values.
 
-import type { SettingsJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  SETTING_NAMES,
+  type Setting,
+  type SettingName,
+  type SettingNameWith,
+  settingOf,
+} from '@skep/wire/tracker/settings.ts'
 import { ChoiceField, ValueField } from '../components/forms/fields.tsx'
 import { Switch } from '../components/switch.tsx'
 import { showToast } from '../state/toast.ts'
@@ -10,22 +16,12 @@ import { clusterMessages } from './state/language.ts'
 import { usePolled } from './state/poll.ts'
 import { AnnounceUrls } from './urls.tsx'
 
-type Name = keyof SettingsJson
-
 export function Configuration() {
   return (
     <div class="cards">
       <RoleHint method="ChangeSettings" />
       <Settings
         title={clusterMessages.value.clusterSettings}
-        names={[
-          'intervalSeconds',
-          'intervalMaxSeconds',
-          'numwantDefault',
-          'numwantMax',
-          'allowPrivateIps',
-          'publish',
-        ]}
         hint={clusterMessages.value.clusterSettingsText}
       />
       <AnnounceUrls />
@@ -33,17 +29,19 @@ export function Configuration() {
   )
 }
 
-export function Settings({ title, names, hint }: { title: string; names: readonly Name[]; hint?: string }) {
+/** The fields of the settings that name `form` in their table, or without it of those that name none. */
+export function Settings({ title, form, hint }: { title: string; form?: Setting['form']; hint?: string }) {
   const polled = usePolled(() => callClusterApi('GetSettings'), [])
   const settings = polled.value?.settings
-  const change = async (name: Name, value: unknown): Promise<void> => {
+  const change = async (name: string, value: unknown): Promise<void> => {
     const prompt =
       value === 'PASSKEY_MODE_REQUIRED' ? clusterMessages.value.confirmations.passkeys : undefined
     const response = await changeCluster('ChangeSettings', { [name]: value }, undefined, prompt)
     // Without the response, a field would show its old value until the next poll.
     polled.setValue(response)
     // A leader of an older release ignores a setting that it does not know.
-    if (value && !response.settings?.[name]) throw new Error(clusterMessages.value.settingNeedsUpgrade)
+    if (value && !Reflect.get(response.settings!, name))
+      throw new Error(clusterMessages.value.settingNeedsUpgrade)
   }
   return (
     <section>
@@ -52,50 +50,55 @@ export function Settings({ title, names, hint }: { title: string; names: readonl
       <PollState {...polled} />
       <Permitted method="ChangeSettings">
         {settings &&
-          names.map((name) => (
-            <Setting key={name} name={name} settings={settings} save={(value) => change(name, value)} />
-          ))}
+          SETTING_NAMES.filter((name) => settingOf(name).form === form).map((name) => {
+            const field = settingOf(name).apiField ?? name
+            return (
+              <Field
+                key={name}
+                name={name}
+                value={Reflect.get(settings, field)}
+                save={(value) => change(field, value)}
+              />
+            )
+          })}
       </Permitted>
     </section>
   )
 }
 
-type SettingProps = { name: Name; settings: SettingsJson; save: (value: unknown) => Promise<void> }
+type FieldProps = { name: SettingName; value: unknown; save: (value: unknown) => Promise<void> }
 
-function Setting({ name, settings, save }: SettingProps) {
+function Field({ name, value, save }: FieldProps) {
   const t = clusterMessages.value
   const label = t.settings[name]
-  const choose = (value: unknown) => reportOutcome(save(value), t.settingSaved)
+  const choose = (chosen: unknown) => reportOutcome(save(chosen), t.settingSaved)
   // A text field shows its own errors.
-  const enter = (value: unknown) => save(value ?? '').then(() => showToast({ text: t.settingSaved }))
-  switch (name) {
-    case 'presence':
-    case 'hideOwnPeers':
-      return <Switch name={label} on={settings[name] ?? false} onChange={choose} />
-    case 'allowClients':
-    case 'denyClients':
-    case 'allowOrigins':
+  const enter = (entered: unknown) => save(entered ?? '').then(() => showToast({ text: t.settingSaved }))
+  switch (settingOf(name).kind) {
+    case 'switch':
+      return <Switch name={label} on={value === true} onChange={choose} />
+    case 'list':
       return (
         <ValueField
           kind="text"
           name={label}
-          value={settings[name] ?? null}
-          placeholder={t.emptyClientList[name]}
+          value={(value as string) ?? null}
+          placeholder={t.emptyClientList[name as SettingNameWith<{ kind: 'list' }>]}
           onChange={(text) => enter(text?.match(/[^\s,]+/g)?.join())}
         />
       )
-    case 'passkeys':
-    case 'allowPrivateIps':
-    case 'publish':
+    case 'choice':
       return (
         <ChoiceField<string>
           name={label}
-          value={settings[name]!}
-          choices={t.choices[name]}
+          value={value as string}
+          choices={t.choices[name as SettingNameWith<{ kind: 'choice' }>]}
           onChange={choose}
         />
       )
     default:
-      return <ValueField kind="count" name={label} value={settings[name] ?? 0} isRequired onChange={enter} />
+      return (
+        <ValueField kind="count" name={label} value={(value as number) ?? 0} isRequired onChange={enter} />
+      )
   }
 }

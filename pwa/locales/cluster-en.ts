@@ -231,7 +231,7 @@ export const clusterEn = {
     intervalMaxSeconds: 'Max interval under load (s)',
     numwantDefault: 'Default peers per response',
     numwantMax: 'Max peers per response',
-    allowPrivateIps: 'Return private addresses',
+    allowPrivate: 'Return private addresses',
     publish: 'Who may publish names',
     passkeys: 'Passkey mode',
     presence: 'Report presence in the feed',
@@ -246,7 +246,7 @@ export const clusterEn = {
       PASSKEY_MODE_OPTIONAL: 'Optional',
       PASSKEY_MODE_REQUIRED: 'Required',
     },
-    allowPrivateIps: {
+    allowPrivate: {
       ALLOW_PRIVATE_IPS_AUTO: 'To private clients',
       ALLOW_PRIVATE_IPS_ON: 'Always',
       ALLOW_PRIVATE_IPS_OFF: 'Never',

@@ -284,7 +284,7 @@ export const clusterEs: ClusterMessages = {
     intervalMaxSeconds: 'Intervalo máximo con carga (s)',
     numwantDefault: 'Pares por respuesta',
     numwantMax: 'Máximo de pares por respuesta',
-    allowPrivateIps: 'Devolver direcciones privadas',
+    allowPrivate: 'Devolver direcciones privadas',
     publish: 'Quién puede publicar nombres',
     passkeys: 'Modo de passkeys',
     presence: 'Incluir la presencia en el feed',
@@ -299,7 +299,7 @@ export const clusterEs: ClusterMessages = {
       PASSKEY_MODE_OPTIONAL: 'Opcionales',
       PASSKEY_MODE_REQUIRED: 'Obligatorias',
     },
-    allowPrivateIps: {
+    allowPrivate: {
       ALLOW_PRIVATE_IPS_AUTO: 'A clientes privados',
       ALLOW_PRIVATE_IPS_ON: 'Siempre',
       ALLOW_PRIVATE_IPS_OFF: 'Nunca',

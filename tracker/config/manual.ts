@@ -2,6 +2,7 @@
 
 import { writeFileSync } from 'node:fs'
 import { renderOptionTables } from '@skep/runtime/options/manual.ts'
+import { SETTING_OPTIONS } from './settings.ts'
 import { OPTION_TABLE } from './table.ts'
 
 /** Returns the complete text of docs/reference/configuration.md. */
@@ -18,10 +19,15 @@ export function renderConfigReference(): string {
     'Write sizes as `64KiB`, `512Mi` or `100MB`, and durations as `100ms`, `30s` or `1h30m`. For a list, separate the',
     'items with commas or repeat the flag. `--full-scrape` alone means on, and `--no-full-scrape` means off.',
     '',
-    'The options under "Cluster settings" give initial values at bootstrap. After that, the replicated values apply. Use',
-    '`skep ctl settings` to change those that are not fixed at bootstrap.',
+    'After bootstrap, the replicated "Cluster settings" apply. `skep ctl settings` changes those that are not fixed.',
   ]
-  return `${[...lines, ...renderOptionTables(OPTION_TABLE)].join('\n')}\n`
+  lines.push(...renderOptionTables(OPTION_TABLE), '', '## Other settings of `skep ctl settings`', '')
+  for (const { flag, type, description, ...setting } of Object.values(SETTING_OPTIONS))
+    if (!setting.isOption)
+      lines.push(
+        `- \`${flag}=<${type.placeholder}>\`: ${description} Default: \`${type.format(setting.default)}\`.`,
+      )
+  return `${lines.join('\n')}\n`
 }
 
 if (import.meta.main)

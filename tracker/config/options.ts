@@ -23,6 +23,7 @@ import {
 import { isPublicUrl } from '@skep/wire/tracker/public-urls.ts'
 import { MAX_WEBSOCKET_LIMIT } from '@skep/wire/tracker/websocket-memory.ts'
 import { REPLICA_OPTIONS, STORAGE_OPTIONS } from './replica-options.ts'
+import { BOOTSTRAP_OPTIONS } from './settings.ts'
 
 /** A replica's effective configuration, after merging all sources. */
 export type TrackerConfig = ConfigOf<typeof OPTIONS>
@@ -134,36 +135,7 @@ const CLUSTER_OPTIONS = optionGroup('Cluster settings (applied at bootstrap)', {
     description:
       'Store the peer_id and byte counts of each peer, fixed at bootstrap. With off, a peer needs about a third of the memory.',
   },
-  intervalSeconds: {
-    flag: 'interval',
-    type: secondsOption(10, 86_400),
-    default: 1800,
-    description: 'Announce interval under normal load. Lonely peers get a shorter one.',
-  },
-  intervalMaxSeconds: {
-    flag: 'interval-max',
-    type: secondsOption(10, 86_400),
-    default: 3600,
-    description: 'Maximum announce interval under heavy load. A silent peer expires after twice this time.',
-  },
-  allowPrivate: {
-    flag: 'allow-private-ips',
-    type: { ...choiceOption('auto', 'on', 'off'), valueOptional: true },
-    default: 'auto',
-    description:
-      'Peers with private IP addresses: auto returns them only to clients with private addresses, on treats them like any peer, and off rejects them.',
-  },
-  publish: {
-    type: choiceOption('anyone', 'token', 'nobody'),
-    default: 'anyone',
-    description: "Who may register a torrent's name and size. The first registration wins.",
-  },
-  passkeys: {
-    type: choiceOption('off', 'optional', 'required'),
-    default: 'off',
-    description:
-      'Personal announce URLs: off ignores passkeys, optional records the usage of clients that have one, and required rejects all other clients.',
-  },
+  ...BOOTSTRAP_OPTIONS,
 })
 
 const ACCESS_OPTIONS = optionGroup('Access control', {

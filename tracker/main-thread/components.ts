@@ -9,6 +9,7 @@ import { keysOf } from '@skep/wire/objects.ts'
 import { largestFittingMemoryMiB, largestFittingWebSocketCount } from '../config/memory.ts'
 import type { ConfigKey, TrackerConfig } from '../config/options.ts'
 import { OPTIONS } from '../config/options.ts'
+import { BOOTSTRAP_OPTIONS } from '../config/settings.ts'
 import { advertisedReplicaAddressOf, isMultiReplica } from '../config/validation.ts'
 import { parseMemberAddress } from '../consensus/directory/directory.ts'
 import { createWakeupEventFd, SOCKET_BUFFER_BYTES, type UdpWorkers } from '../frontend/udp/start.ts'
@@ -241,17 +242,6 @@ export function httpLimitsOf(config: TrackerConfig, tableMiB = 0) {
   }
 }
 
-/** Returns the cluster settings that the options supply at bootstrap. */
-export function bootstrapSettingsOf(config: TrackerConfig) {
-  return {
-    intervalSeconds: config.intervalSeconds,
-    intervalMaxSeconds: config.intervalMaxSeconds,
-    allowPrivate: config.allowPrivate,
-    publish: config.publish,
-    passkeys: config.passkeys,
-  }
-}
-
 /**
  * Returns warnings about options that differ from the replicated settings, which take precedence, and about a
  * `--memory` that does not fit the machine.
@@ -262,12 +252,11 @@ export function clusterSettingWarnings(
   store: Store,
 ): string[] {
   const warnings: string[] = []
-  const active = store.settings
-  const wanted = bootstrapSettingsOf(config)
-  for (const key of keysOf(wanted))
-    if (sources.get(key) !== 'default' && wanted[key] !== active[key] && active.intervalSeconds > 0)
+  const active = store.control
+  for (const key of keysOf(BOOTSTRAP_OPTIONS))
+    if (sources.get(key) !== 'default' && config[key] !== active[key] && active.intervalSeconds > 0)
       warnings.push(
-        `--${OPTIONS[key].flag} is ${wanted[key]}, but the cluster setting ${active[key]} takes precedence; change it with skep ctl settings set`,
+        `--${OPTIONS[key].flag} is ${config[key]}, but the cluster setting ${active[key]} takes precedence; change it with skep ctl settings set`,
       )
   if (sources.get('peerDetails') !== 'default' && config.peerDetails !== store.limits.details)
     warnings.push('--peer-details is ignored, because it differs from the value that was fixed at bootstrap')

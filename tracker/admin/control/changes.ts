@@ -3,6 +3,8 @@
 
 import { limitConcurrency } from '@skep/runtime/concurrency.ts'
 import { runInSteps } from '@skep/runtime/steps.ts'
+import { keysOf } from '@skep/wire/objects.ts'
+import { settingOf, validateSettings } from '@skep/wire/tracker/settings.ts'
 import { accessListChangeEntry, deniedNetworksChangeEntry, settingsEntry } from '../../swarm/entries/entry.ts'
 import { CONTROL } from '../../swarm/records/control.ts'
 import { toBytes, toWords } from '../../swarm/records/record.ts'
@@ -17,7 +19,7 @@ import {
   deniedNetworksStatus,
   networksAfter,
 } from '../../swarm/table/networks.ts'
-import { type Settings, validateSettings } from '../../swarm/table/settings.ts'
+import type { Settings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { CredentialManager } from './credentials.ts'
 import { createRestoreFunction } from './restore.ts'
@@ -77,14 +79,9 @@ export function createClusterStateEditor(
     /** With `isDryRun`, it only validates the change. */
     changeSettings: (change: Partial<Settings>, isDryRun = false): Promise<AdminChangeResult> =>
       runExclusively(async () => {
-        const problem = validateSettings({ ...store.settings, ...change })
+        const problem =
+          validateSettings({ ...store.settings, ...change }) ?? findUnusableSetting(store, change)
         if (problem !== null) return { kind: 'invalid', reason: problem }
-        const needsDetails = (['presence', 'hideOwnPeers'] as const).find((name) => change[name])
-        if (needsDetails !== undefined && !store.limits.details)
-          return {
-            kind: 'invalid',
-            reason: `${needsDetails} needs a cluster that was bootstrapped with --peer-details on`,
-          }
         if (isDryRun || Object.keys(change).length === 0) return { kind: 'done' }
         return await commitEntry(settingsEntry(change))
       }),
@@ -126,6 +123,19 @@ export function createClusterStateEditor(
         return await changeInfoHashList({ store, commitEntry }, list, operation, toWords(hashes))
       }),
   }
+}
+
+/** Returns why this cluster cannot use one of the settings, or null. Every cluster accepts a default. */
+function findUnusableSetting({ clusterVersion, limits }: Store, change: Partial<Settings>): string | null {
+  for (const name of keysOf(change)) {
+    const setting = settingOf(name)
+    if (change[name] === setting.default) continue
+    if (clusterVersion < (setting.clusterVersion ?? 0))
+      return `${name} needs cluster version ${setting.clusterVersion}, but the cluster has ${clusterVersion}: upgrade all replicas, and wait until skep ctl status shows the new version`
+    if (setting.needsPeerDetails && !limits.details)
+      return `${name} needs a cluster that was bootstrapped with --peer-details on`
+  }
+  return null
 }
 
 /** Returns a page of sorted 20-byte entries: info hashes, or all networks (lib/wire/net/network.ts). */

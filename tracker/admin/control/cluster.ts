@@ -16,6 +16,7 @@ import {
   StatusResponseSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { HistoryPeriod } from '@skep/wire/tracker/history.ts'
+import { fromSettingsMessage, toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
 import type { OverridableConfig } from '../../config/overrides.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { BackupRequest } from '../../replica-thread/messages.ts'
@@ -34,7 +35,6 @@ import { clusterUrlsOf } from './endpoints.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import { InjectedFaults } from './injected-faults.ts'
 import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
-import { changedSettingsOf, toSettingsMessage } from './settings.ts'
 import { awaitingAllShards, shardHandlers } from './shards.ts'
 import { type TopTalkersReport, toTopResponse } from './top.ts'
 
@@ -130,7 +130,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
     getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
     async changeSettings(request) {
       const { stateEditor, countSwarms } = requireMember()
-      const settings = changedSettingsOf(request)
+      const settings = fromSettingsMessage(request)
       assertChangeSucceeded(await stateEditor.changeSettings(settings, request.dryRun))
       return {
         settings: toSettingsMessage(stateEditor.store.settings),

@@ -6,13 +6,10 @@ import type { Invocation } from '@skep/runtime/subcommand.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatCount, formatNumber, formatRounded, formatSize } from '@skep/wire/format.ts'
 import {
-  AllowPrivateIps,
   type Link,
   type Member,
   PasskeyMode,
-  Publishers,
   Role,
-  type Settings,
   State,
   type StatusResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
@@ -267,23 +264,6 @@ function formatTransferProgress(bytes: bigint, total: bigint): string {
   return total === 0n
     ? formatSize(bytes)
     : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
-}
-
-export function formatSettingsTable(settings: Settings): string {
-  return formatColumns([
-    ['interval', formatMilliseconds(settings.intervalSeconds * 1000)],
-    ['interval-max', formatMilliseconds(settings.intervalMaxSeconds * 1000)],
-    ['numwant-default', String(settings.numwantDefault)],
-    ['numwant-max', String(settings.numwantMax)],
-    ['allow-private-ips', AllowPrivateIps[settings.allowPrivateIps].toLowerCase()],
-    ['publish', Publishers[settings.publish].toLowerCase()],
-    ['passkeys', PasskeyMode[settings.passkeys]?.toLowerCase() ?? '-'],
-    ['presence', settings.presence ? 'on' : 'off'],
-    ['hide-own-peers', settings.hideOwnPeers ? 'on' : 'off'],
-    ['allow-clients', settings.allowClients || '(no list)'],
-    ['deny-clients', settings.denyClients || '(no list)'],
-    ['allow-origins', settings.allowOrigins || '(no list)'],
-  ])
 }
 
 /** Prints one update of a live view: a line of JSON, or text that replaces the terminal's contents. */

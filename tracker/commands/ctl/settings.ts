@@ -1,24 +1,17 @@
 // Implements `skep ctl settings`, which shows and changes the replicated cluster settings.
 
-import type { MessageInitShape } from '@bufbuild/protobuf'
-import { UsageError } from '@skep/runtime/command.ts'
+import { ExitError, UsageError } from '@skep/runtime/command.ts'
 import { parseChoice } from '@skep/runtime/options/arguments.ts'
-import { countOption, SWITCH } from '@skep/runtime/options/values.ts'
 import { formatSuggestion } from '@skep/runtime/suggest.ts'
+import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatCount } from '@skep/wire/format.ts'
-import { keysOf } from '@skep/wire/objects.ts'
-import {
-  type ChangeSettingsRequestSchema,
-  PasskeyMode,
-  SettingsSchema,
-} from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { SettingsSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { fromSettingsMessage, toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
+import { SETTING_NAMES, type SettingValues } from '@skep/wire/tracker/settings.ts'
 import * as v from 'valibot'
-import { settingToProtoValue } from '../../admin/control/settings.ts'
-import { OPTIONS } from '../../config/options.ts'
-import type { Settings } from '../../swarm/table/settings.ts'
-import { SETTING_LIMITS } from '../../swarm/table/settings.ts'
+import { SETTING_OPTIONS } from '../../config/settings.ts'
 import { YES_OPTION } from './confirmation.ts'
-import { formatSettingsTable, protoJson } from './format.ts'
+import { protoJson } from './format.ts'
 import { fetchAllClientKeys } from './pagination.ts'
 import type { CtlContext, CtlSubcommand } from './subcommand.ts'
 
@@ -38,24 +31,6 @@ export const SETTINGS_COMMANDS: readonly CtlSubcommand[] = [
   },
 ]
 
-/** Maps the flag name of each cluster setting to its configuration key. */
-const CONFIG_KEY_BY_SETTING_NAME = {
-  interval: 'intervalSeconds',
-  'interval-max': 'intervalMaxSeconds',
-  'numwant-default': 'numwantDefault',
-  'numwant-max': 'numwantMax',
-  'allow-private-ips': 'allowPrivate',
-  publish: 'publish',
-  passkeys: 'passkeys',
-  presence: 'presence',
-  'hide-own-peers': 'hideOwnPeers',
-  'allow-clients': 'allowClients',
-  'deny-clients': 'denyClients',
-  'allow-origins': 'allowOrigins',
-} as const
-
-const SETTING_NAMES = keysOf(CONFIG_KEY_BY_SETTING_NAME)
-
 async function runSettings(
   { client, printToStderr, printResult }: CtlContext,
   action = 'get',
@@ -65,10 +40,21 @@ async function runSettings(
   if (action === 'set' && args.length === 0)
     throw new UsageError('settings set needs name=value, such as interval=20m')
   if (action === 'get' && args.length > 0) throw new UsageError('settings get takes no arguments')
-  const { settings: current } =
-    action === 'get' ? await client.getSettings({}) : await client.changeSettings(parseSettings(args))
-  printResult(protoJson(SettingsSchema, current!), formatSettingsTable(current!))
-  if (action === 'get' || current?.passkeys !== PasskeyMode.REQUIRED) return
+  const change = parseSettings(args)
+  const { settings } =
+    action === 'get' ? await client.getSettings({}) : await client.changeSettings(toSettingsMessage(change))
+  const current = fromSettingsMessage(settings!)
+  const rows = SETTING_NAMES.map((name) => {
+    const { flag, type, clusterVersion } = SETTING_OPTIONS[name]
+    // A leader of an older release ignores a setting that it does not know.
+    if (clusterVersion && change[name] && change[name] !== current[name])
+      throw new ExitError(
+        `${flag} was not changed, because the leader does not know it: upgrade all replicas`,
+      )
+    return [flag, String(type.format(current[name]))]
+  })
+  printResult(protoJson(SettingsSchema, settings!), formatColumns(rows))
+  if (action === 'get' || current.passkeys !== 'required') return
   const { passkeys, nextPageToken } = await client.listPasskeys({})
   const keys = await fetchAllClientKeys(client)
   printToStderr(
@@ -80,35 +66,22 @@ async function runSettings(
 }
 
 /** Parses `name=value` arguments. Throws `UsageError` for an unknown name or an out-of-range value. */
-function parseSettings(args: readonly string[]): MessageInitShape<typeof ChangeSettingsRequestSchema> {
+function parseSettings(args: readonly string[]): Partial<SettingValues> {
+  const flags = SETTING_NAMES.map((name) => SETTING_OPTIONS[name].flag)
   const change: Record<string, unknown> = {}
   for (const arg of args) {
     const equals = arg.indexOf('=')
-    const name = equals < 0 ? arg : arg.slice(0, equals)
-    const key = CONFIG_KEY_BY_SETTING_NAME[name as keyof typeof CONFIG_KEY_BY_SETTING_NAME]
-    if (!Object.hasOwn(CONFIG_KEY_BY_SETTING_NAME, name))
+    const flag = equals < 0 ? arg : arg.slice(0, equals)
+    const name = SETTING_NAMES[flags.indexOf(flag)]
+    if (name === undefined)
       throw new UsageError(
-        `unknown setting ${name}${formatSuggestion(name, SETTING_NAMES)}; the settings are ${SETTING_NAMES.join(', ')}`,
+        `unknown setting ${flag}${formatSuggestion(flag, flags)}; the settings are ${flags.join(', ')}`,
       )
-    const { limits, schema } = valueTypeOf(key)
-    if (equals < 0) throw new UsageError(`${name} needs a value: ${name}=..., ${limits}`)
+    const { limits, schema } = SETTING_OPTIONS[name].type
+    if (equals < 0) throw new UsageError(`${flag} needs a value: ${flag}=..., ${limits}`)
     const { success, output } = v.safeParse(schema, arg.slice(equals + 1))
-    if (!success) throw new UsageError(`${arg}: ${name} must be ${limits}`)
-    change[key === 'allowPrivate' ? 'allowPrivateIps' : key] = settingToProtoValue(key, output)
+    if (!success) throw new UsageError(`${arg}: ${flag} must be ${limits}`)
+    change[name] = output
   }
   return change
-}
-
-function valueTypeOf(key: keyof Settings): { limits: string; schema: v.GenericSchema } {
-  if (key === 'numwantDefault' || key === 'numwantMax') return countOption('peers', ...SETTING_LIMITS[key]!)
-  if (key === 'presence' || key === 'hideOwnPeers') return SWITCH
-  if (key === 'allowClients' || key === 'denyClients')
-    return { limits: 'peer ID prefixes such as -qB,-TR4, or nothing to remove the list', schema: v.string() }
-  if (key === 'allowOrigins')
-    return {
-      limits:
-        "origins such as https://example.org,https://*.example.org, or nothing to remove the list; it stops other sites' pages, not programs",
-      schema: v.string(),
-    }
-  return OPTIONS[key].type
 }

@@ -88,7 +88,7 @@ export class Publisher {
     httpCounters.publishes++
     // The `publish` setting is unknown until the replica has applied the bootstrap entry.
     if (store.clusterId === '') throw new ConnectError('tracker is starting, try again', Code.Unavailable)
-    assertMayPublish(permission, store.settings.publish)
+    assertMayPublish(permission, store.control.publish)
     const announced = await announce(seederAnnounceOf(request))
     const deadlineMs = monotonicMs() + this.options.requestTimeoutMs
     do {
@@ -168,7 +168,7 @@ export class Publisher {
     const now = this.publishedMetadataOf(request.infoHash)
     if (!wasApplied || !this.servesTorrent(request)) return null
     if (now === null) {
-      assertMayPublish(permission, store.settings.publish)
+      assertMayPublish(permission, store.control.publish)
       throw new ConnectError(
         'cannot publish: the publication table is full, or the torrent was just denied',
         Code.Unavailable,

@@ -1,15 +1,16 @@
 // Starts the replica thread and waits until the replica is a cluster member. Meanwhile the HTTP port and the
 // control API report what startup is waiting for. There is no timeout, but a stop request aborts the wait.
 
+import { mapValues } from '@skep/wire/objects.ts'
 import type { AccessFileWatchers } from '../../admin/access/lists.ts'
 import { offeredMemoryMiB } from '../../config/memory.ts'
+import { BOOTSTRAP_OPTIONS } from '../../config/settings.ts'
 import { isMultiReplica } from '../../config/validation.ts'
 import { openReplica, ReplicaFailed, type ReplicaHandle } from '../../replica-thread/handle.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import {
   advertisedControlAddressOf,
-  bootstrapSettingsOf,
   clusterOptionsOf,
   isLoopback,
   runAbortableDuringStartup,
@@ -53,7 +54,10 @@ export async function startMember(
     networkKeyUpdates: watchedNetworkKeys,
     seedAddressUpdates,
     cluster: clusterOptionsOf(config, watchedNetworkKeys.keys, seedAddressUpdates?.value ?? null),
-    bootstrapSettings: { ...DEFAULT_SETTINGS, ...bootstrapSettingsOf(config) },
+    bootstrapSettings: {
+      ...DEFAULT_SETTINGS,
+      ...(mapValues(BOOTSTRAP_OPTIONS, (_, key) => config[key]) as object),
+    },
   }
   const cancel = new AbortController()
   const until = AbortSignal.any([base.signal, controlListener.stopSignal, cancel.signal])

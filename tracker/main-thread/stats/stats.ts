@@ -11,8 +11,8 @@ import {
   type TransferSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
+import { toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
-import { toSettingsMessage } from '../../admin/control/settings.ts'
 import { totalOf } from '../../announce/counts.ts'
 import type { TransferStatus } from '../../consensus/snapshot/transfer.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
@@ -65,7 +65,7 @@ export async function statsJsonOf(
     responses: responseCountOf(sources),
     responsesPerSecond: Math.round(ticker.responsesPerSecond() * 10) / 10,
     intervalSeconds: servingState.intervalSecondsWithin(store.control),
-    passkeys: store.settings.passkeys,
+    passkeys: store.control.passkeys,
     capacity: {
       torrents: table.torrentsCapacity,
       peers4: table.ipv4PeerCapacity,
@@ -123,7 +123,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
     version: sources.version,
     uptimeSeconds: process.uptime(),
     state: isFrozen ? State.WAITING : protobufServingStateOf(servingState.state),
-    passkeys: toSettingsMessage(store.settings).passkeys,
+    passkeys: toSettingsMessage(store.settings).passkeys!,
     raft: {
       clusterId: status.clusterId,
       memberId: BigInt(status.id),

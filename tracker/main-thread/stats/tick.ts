@@ -179,8 +179,8 @@ export function startTicker(sources: StatsSources) {
     if (servingState.canServeReads(now)) {
       lastServingAtMs = now
       // The interval settings come from the Raft log, so they are valid only after the log has been replayed.
-      interval ??= initialIntervalState(store.settings)
-      interval = nextIntervalState(interval, responses, elapsed, store.settings)
+      interval ??= initialIntervalState(store.control)
+      interval = nextIntervalState(interval, responses, elapsed, store.control)
       servingState.setLoadIntervalSeconds(Math.round(interval.loadIntervalSeconds))
     }
     refillShortIntervalBudget(sources)

@@ -10,7 +10,7 @@ import { SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL, EXPORTED_TOTALS } from '../records/credential.ts'
 import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import type { RestoreChunkValidator } from '../snapshot/restore-chunks.ts'
-import { type Settings, validateSettings } from '../table/settings.ts'
+import { bootstrapRecordSchema } from '../table/bootstrap-record.ts'
 
 /**
  * The size of a record of each kind, in words. A file stores a kind's position, so add new ones at the end.
@@ -69,7 +69,7 @@ export const BACKUP_HEADER_SCHEMA = v.object({
   isForced: v.optional(v.boolean(), false),
   /** True if the backup has the signing keys and the hashes of tokens and imported passkeys. */
   hasCredentials: v.boolean(),
-  settings: v.custom<Settings>((settings) => validateSettings({ ...(settings as Settings) }) === null),
+  settings: bootstrapRecordSchema.entries.settings,
   /** The `--memory` and `--peer-details` of a table that holds the backup. */
   memoryBytes: count,
   peerDetails: v.boolean(),

@@ -5,6 +5,7 @@
 // Throughout, `w` holds the entry as 32-bit words, with the headers of records/entry.ts.
 
 import { invariant } from '@skep/wire/invariant.ts'
+import { validateSettings } from '@skep/wire/tracker/settings.ts'
 import { changeHybridPairs } from '../accounting/hybrid-pairs.ts'
 import { CONNECTION_ID_WINDOW_MS } from '../credentials/connection-id.ts'
 import type { CredentialChange } from '../credentials/credential-entry.ts'
@@ -77,7 +78,7 @@ import { ClusterVersionUnsupported } from '../table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import { changeDeniedNetworks } from '../table/networks.ts'
 import { PUBLICATION_RECORD, publicationRecordWordCount } from '../table/publications.ts'
-import { readSettings, type Settings, validateSettings, writeSettings } from '../table/settings.ts'
+import { type Settings, settingsOfVersion, writeSettings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 import { growTable } from './grow.ts'
 import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
@@ -405,8 +406,9 @@ export class EntryApplier {
   }
 
   private applySettings(change: Partial<Settings>): void {
-    const next = { ...readSettings(this.store.control), ...change }
-    if (validateSettings(next) === null) writeSettings(this.store.control, next)
+    const { settings, clusterVersion, control } = this.store
+    const next = { ...settings, ...settingsOfVersion(clusterVersion, change) }
+    if (validateSettings(next) === null) writeSettings(control, next)
   }
 
   private deleteSwarm(infoHash: ReadonlyWords): void {
@@ -424,7 +426,7 @@ export class EntryApplier {
     control.hashKey = Int32Array.from(bootstrap.hashKey)
     Atomics.store(controlWords, CONTROL.offsets.clusterVersion, bootstrap.clusterVersion)
     control.connectionIdKey = Int32Array.from(bootstrap.idKey)
-    writeSettings(control, bootstrap.settings)
+    writeSettings(control, settingsOfVersion(bootstrap.clusterVersion, bootstrap.settings))
     hashing.reloadHashKey()
   }
 

@@ -8,17 +8,17 @@
 //
 // As in peer-selection.ts, the table may change during the read, so every loop is bounded.
 
+import { SETTINGS } from '@skep/wire/tracker/settings.ts'
 import { IPV4_PEER } from '../records/torrent.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import * as layout from '../table/layout.ts'
 import * as peerSet from '../table/peer-set.ts'
-import { SETTING_LIMITS } from '../table/settings.ts'
 import { handleOfUnit, type PeerSelector } from './peer-selection.ts'
 
 const { depthOfSet, directorySlotOf, rootOfSet, setOf, sizeOfSet } = peerSet
 const { UNITS_PER_PAGE } = layout
 const IPV4_PEER_WORDS = IPV4_PEER.wordCount
-const MAX_PEERS_PER_RESPONSE = SETTING_LIMITS.numwantMax![1]
+const MAX_PEERS_PER_RESPONSE = SETTINGS.numwantMax.max
 
 const KEPT_REPEAT_SHARE = 1 / 4
 /** Maximum number of pages of a set that one search visits. They hold the 65,535 ports of an address. */

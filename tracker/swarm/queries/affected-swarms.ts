@@ -4,6 +4,7 @@
 import { splitNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { keysOf } from '@skep/wire/objects.ts'
+import { SETTING_NAMES, settingOf } from '@skep/wire/tracker/settings.ts'
 import { identityTagForPasskey } from '../accounting/announce.ts'
 import { isSwarmHidden } from '../peers/hidden-swarms.ts'
 import { browserCountOf, peerIdPrefixOf, webPeerSetOffset } from '../peers/web-peers.ts'
@@ -11,7 +12,7 @@ import { toBytes } from '../records/record.ts'
 import { INFO_HASH_WORDS, PEER_ID_WORDS, TORRENT } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
-import { clientListMatcher } from '../table/client-lists.ts'
+import { hasPrefix } from '../table/client-lists.ts'
 import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from '../table/networks.ts'
 import type { Settings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
@@ -39,28 +40,11 @@ export type AffectedSwarms = {
 /** True if the peer is rejected, or null if the table does not have what decides that. */
 type PeerRule = (peer: StoredPeer) => boolean | null
 
-/** For each setting that can reject announces, the rule that a value gives. */
-const RULES_BY_SETTING: {
-  readonly [K in keyof Required<Settings>]: null | ((value: Settings[K]) => PeerRule)
-} = {
-  intervalSeconds: null,
-  intervalMaxSeconds: null,
-  numwantDefault: null,
-  numwantMax: null,
-  allowPrivate: (mode) => (peer) => mode === 'off' && peer.hasPrivateAddress,
-  publish: null,
-  passkeys: (mode) => (peer) => mode === 'required' && !peer.hasAccount,
-  presence: null,
-  hideOwnPeers: null,
-  allowClients: (list) => clientRuleOf(list, false),
-  denyClients: (list) => clientRuleOf(list, true),
-  // See `mayRejectAnyBrowser`.
-  allowOrigins: () => () => false,
-}
-
 /** True if a change of these settings can reject announces. */
 export function mayRejectPeers(settings: Partial<Settings>): boolean {
-  return keysOf(settings).some((name) => RULES_BY_SETTING[name] !== null)
+  return keysOf(settings)
+    .map(settingOf)
+    .some(({ rejects, mayRejectBrowsers }) => rejects ?? mayRejectBrowsers)
 }
 
 /** Counts the selected swarms of this shard. Yields whenever the caller should let other work run. */
@@ -71,7 +55,7 @@ export function* countAffectedSwarms(
   const routes = new ShardRoutes(store)
   const rules = newRulesOf(store, selection)
   const peer = new StoredPeer(store)
-  if (selection.settings?.passkeys === 'required') yield* peer.loadAccounts()
+  if (selection.settings !== undefined) yield* peer.loadAccounts()
   const checksNoBrowser = mayRejectAnyBrowser(store, selection)
   const counts = { swarms: 0, peers: 0, uncheckedBrowsers: 0 }
   let reads = 0
@@ -113,16 +97,14 @@ function newRulesOf(store: Store, { settings, networks }: SwarmSelection): PeerR
     return [(peer) => peer.isIn(after) && !peer.isIn(before)]
   }
   if (settings === undefined) return null
-  const current = store.settings
-  return keysOf(settings).flatMap((name) => {
-    const ruleOf = RULES_BY_SETTING[name] as ((value: unknown) => PeerRule) | null
-    if (!ruleOf || settings[name] === current[name]) return []
-    const [before, after] = [ruleOf(current[name]), ruleOf(settings[name])]
-    return (peer: StoredPeer) => after(peer) !== false && before(peer) !== true
+  return changesOf(store, settings).flatMap(({ rejects, before, after }) => {
+    if (rejects === null) return []
+    const [wasRejected, isRejected] = [rejects(before), rejects(after)]
+    return (peer: StoredPeer) => isRejected(peer) !== false && wasRejected(peer) !== true
   })
 }
 
-/** True if the selection denies a further network, or stops allowing an origin. */
+/** True if the selection denies a further network, or changes a setting that may reject any browser. */
 function mayRejectAnyBrowser(store: Store, { settings, networks }: SwarmSelection): boolean {
   if (networks !== undefined) {
     const denied = new Set(
@@ -130,16 +112,22 @@ function mayRejectAnyBrowser(store: Store, { settings, networks }: SwarmSelectio
     )
     return splitNetworks(networks).some((row) => !denied.has(row.toHex()))
   }
-  const after = settings?.allowOrigins
-  if (!after) return false
-  const before = store.settings.allowOrigins
-  return !before || !new Set(before.split(',')).isSubsetOf(new Set(after.split(',')))
+  return changesOf(store, settings ?? {}).some(({ mayRejectBrowsers, before, after }) =>
+    mayRejectBrowsers?.(before, after),
+  )
 }
 
-function clientRuleOf(list: string | undefined, rejectsListed: boolean): PeerRule {
-  if (!list) return () => false
-  const isListed = clientListMatcher(list)
-  return ({ peerId }) => peerId && isListed(peerId) === rejectsListed
+/** Returns the declaration and both values of each setting that changes. */
+function changesOf({ settings: current }: Store, settings: Partial<Settings>) {
+  // A replica of a newer release may name a setting that this one lacks.
+  return SETTING_NAMES.filter((name) => name in settings)
+    .map((name) => ({
+      ...settingOf(name),
+      // Each value has the type that its own setting's rules take.
+      before: (current[name] ?? settingOf(name).default) as never,
+      after: settings[name] as never,
+    }))
+    .filter(({ before, after }) => before !== after)
 }
 
 /** Shows one stored peer at a time. */
@@ -205,8 +193,7 @@ class StoredPeer {
     )
   }
 
-  /** Null if the table stores no peer details. */
-  get peerId(): Int32Array | null {
+  hasIdPrefix(prefixes: readonly string[]): boolean | null {
     const { family, unit, peerIdWords } = this
     if (this.isBrowser) {
       const prefix = peerIdPrefixOf(family, unit)
@@ -214,7 +201,7 @@ class StoredPeer {
       toBytes(peerIdWords).set([prefix, prefix >>> 8, ...suffix])
     } else if (family.hasDetails) family.copyDetails(unit, peerIdWords, 0, PEER_ID_WORDS)
     else return null
-    return peerIdWords
+    return hasPrefix(peerIdWords, 0, prefixes)
   }
 
   private get family() {

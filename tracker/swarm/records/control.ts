@@ -2,25 +2,28 @@
 // so the state machine writes it without copy-on-write. A seqlock is odd during a write. The record must
 // fit into one block of a snapshot. Add new fields at the end, where older snapshots have zeros.
 
+import {
+  SETTINGS,
+  type SettingName,
+  type SettingNameWith,
+  type SettingValues,
+} from '@skep/wire/tracker/settings.ts'
 import { arrayOf, bits, flag, float64, int32, oneOf, uint32, uint53, wordArray, words } from './fields.ts'
-import { defineRecord, type EditableViewOf } from './record.ts'
+import { defineRecord, type EditableViewOf, type Field } from './record.ts'
 
-export const ALLOW_PRIVATE_MODES = ['auto', 'on', 'off'] as const
-export const PUBLISH_MODES = ['anyone', 'token', 'nobody'] as const
-export const PASSKEY_MODES = ['off', 'optional', 'required'] as const
-
-/** The settings of a fixed size. table/settings.ts explains them. */
-export const SETTINGS = defineRecord({
-  intervalSeconds: int32,
-  intervalMaxSeconds: int32,
-  numwantDefault: int32,
-  numwantMax: int32,
-  allowPrivate: oneOf(ALLOW_PRIVATE_MODES),
-  publish: oneOf(PUBLISH_MODES),
-  passkeys: oneOf(PASSKEY_MODES),
-  presence: flag,
-  hideOwnPeers: flag,
-})
+/** The settings other than lists, in the order of their table. */
+export const FIXED_SIZE_SETTINGS = defineRecord(
+  Object.fromEntries(
+    Object.entries(SETTINGS)
+      .filter(([, { kind }]) => kind !== 'list')
+      .map(([name, type]) => [
+        name,
+        type.kind === 'choice' ? oneOf(type.choices) : type.kind === 'switch' ? flag : int32,
+      ]),
+  ) as { [K in Exclude<SettingName, SettingNameWith<{ kind: 'list' }>>]: Field<SettingValues[K]> },
+)
+/** The room for those settings. A new one moves no other field. */
+const SETTINGS_WORDS = 21
 
 /** The secrets from which passkeys and client keys are derived. Each is zero until it has been generated. */
 export const SIGNING_KEYS = defineRecord({
@@ -31,9 +34,8 @@ export const SIGNING_KEYS = defineRecord({
 
 /** The part that shard 0 copies to the other shards, in this order (slots/config.ts). */
 export const CONFIGURATION = defineRecord({
-  ...SETTINGS.fields,
-  /** A new setting takes its words from here, so that no other field moves. */
-  spareWords: words(16),
+  ...FIXED_SIZE_SETTINGS.fields,
+  spareWords: words(SETTINGS_WORDS - FIXED_SIZE_SETTINGS.wordCount),
   /** 0 if all client lists are empty (table/client-lists.ts). */
   clientListsChecksum: int32,
   /** The keys of UDP connection IDs (credentials/connection-id.ts). */

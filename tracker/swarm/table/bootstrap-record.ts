@@ -1,10 +1,11 @@
 // The schema of the bootstrap record, which is a cluster's first entry. It holds everything that the state
-// machine depends on. Other modules import only its type, so that the UDP workers do not load the validator.
+// machine depends on. The table imports only its type, so that the UDP workers do not load the validator.
 
 import { arrayOfLength, count, integer, type Message, text, word } from '@skep/wire/json.ts'
+import { validateSettings } from '@skep/wire/tracker/settings.ts'
 import * as v from 'valibot'
 import { tableLimitsSchema } from './limits.ts'
-import { type Settings, validateSettings } from './settings.ts'
+import type { Settings } from './settings.ts'
 
 export const bootstrapRecordSchema = v.object({
   clusterId: v.pipe(text, v.regex(/^[0-9a-f]{32}$/)),

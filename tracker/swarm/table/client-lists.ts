@@ -2,35 +2,11 @@
 // list and the deny list of clients have peer_id prefixes (BEP 20), and a third list has the origins of web
 // pages. The control block holds their text, and a checksum of it among the other settings.
 
-import { isValidOriginEntry, matchesOrigin } from '@skep/wire/tracker/origins.ts'
+import { matchesOrigin } from '@skep/wire/tracker/origins.ts'
+import { entriesOf, MAX_CLIENT_LIST_CHARS } from '@skep/wire/tracker/setting-types.ts'
 import { CONTROL, type Control } from '../records/control.ts'
 
-const MAX_CLIENT_LIST_CHARS = 1800
-const MAX_ORIGIN_LIST_CHARS = 1000
-
 type ClientLists = readonly [allowed: string, denied: string, origins: string]
-
-/** Returns why `list` is not a valid list of prefixes, or null. */
-export function findClientListError(list: unknown): string | null {
-  if (typeof list !== 'string') return 'must be text'
-  if (list.length > MAX_CLIENT_LIST_CHARS)
-    return `has ${list.length} characters, but the maximum is ${MAX_CLIENT_LIST_CHARS}; use shorter prefixes`
-  const invalid = entriesOf(list).find((prefix) => !/^[!-~]{1,20}$/.test(prefix))
-  return invalid === undefined
-    ? null
-    : `has the prefix ${JSON.stringify(invalid)}, but each needs 1 to 20 visible ASCII characters, as in -qB,-TR4`
-}
-
-/** Returns why `list` is not a valid list of origins, or null. */
-export function findOriginListError(list: unknown): string | null {
-  if (typeof list !== 'string') return 'must be text'
-  if (list.length > MAX_ORIGIN_LIST_CHARS)
-    return `has ${list.length} characters, but the maximum is ${MAX_ORIGIN_LIST_CHARS}; use entries such as https://*.example.org`
-  const invalid = entriesOf(list).find((entry) => !isValidOriginEntry(entry))
-  return invalid === undefined
-    ? null
-    : `has the entry ${JSON.stringify(invalid)}, but each must be a lowercase origin without a path or a default port, as in https://example.org,https://*.example.org`
-}
 
 export function hasClientLists(control: Control): boolean {
   return control.clientListsChecksum !== 0
@@ -45,12 +21,6 @@ export function readClientLists(control: Control): ClientLists {
 export function writeClientLists(control: Control, lists: ClientLists): void {
   for (const [i, list] of lists.entries()) textOf(control, i).fill(0).write(list, 'latin1')
   Atomics.store(control.memory.words, CONTROL.offsets.clientListsChecksum, checksumOf(lists))
-}
-
-/** Returns a function that tells whether the peer_id in its argument starts with a prefix of `list`. */
-export function clientListMatcher(list: string): (peerId: Int32Array) => boolean {
-  const prefixes = entriesOf(list)
-  return (peerId) => hasPrefix(peerId, 0, prefixes)
 }
 
 /** One thread's copy of the lists. It allocates only after they have changed. */
@@ -100,7 +70,8 @@ export class ClientFilter {
   }
 }
 
-function hasPrefix(words: Int32Array, at: number, prefixes: readonly string[]): boolean {
+/** True if the peer_id at words[at] starts with one of `prefixes`. */
+export function hasPrefix(words: Int32Array, at: number, prefixes: readonly string[]): boolean {
   for (const prefix of prefixes) {
     let i = 0
     while (i < prefix.length && prefix.charCodeAt(i) === ((words[at + (i >> 2)]! >>> (8 * (i & 3))) & 0xff))
@@ -108,10 +79,6 @@ function hasPrefix(words: Int32Array, at: number, prefixes: readonly string[]): 
     if (i === prefix.length) return true
   }
   return false
-}
-
-function entriesOf(list: string): string[] {
-  return list === '' ? [] : list.split(',')
 }
 
 /** The last list has the rest of the field, which is `MAX_ORIGIN_LIST_CHARS` long. */

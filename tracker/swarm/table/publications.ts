@@ -72,7 +72,7 @@ export function encodePublicationRecord(
  * setting may have changed since the proposal.
  */
 export function mayPublish(store: Store, byToken: boolean): boolean {
-  const { publish } = store.settings
+  const { publish } = store.control
   return publish === 'anyone' || (publish === 'token' && byToken)
 }
 

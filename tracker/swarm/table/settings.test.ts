@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { validateSettings } from '@skep/wire/tracker/settings.ts'
 import * as fc from 'fast-check'
 import { CONNECTION_ID_WINDOW_MS, ConnectionIds } from '../credentials/connection-id.ts'
 import {
@@ -30,7 +31,7 @@ import type { BootstrapRecord } from './bootstrap-record.ts'
 import { KIND_PUT_PEER, KIND_REMOVE_PEER, SEEDER_FLAG } from './change.ts'
 import { MAX_CLUSTER_VERSION } from './cluster-version.ts'
 import { tableLimitsForMemory } from './layout.ts'
-import { DEFAULT_SETTINGS, validateSettings } from './settings.ts'
+import { DEFAULT_SETTINGS } from './settings.ts'
 import { allocateTableBuffers, Store } from './store.ts'
 
 const LIMITS = { ...tableLimitsForMemory(32 << 20, false), access: 200 }

@@ -6,9 +6,9 @@ import { type DescField, ScalarType } from '@bufbuild/protobuf'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import * as proto from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { ControlMethod } from '@skep/wire/tracker/consequences.ts'
+import { type SettingName, settingOf } from '@skep/wire/tracker/settings.ts'
 import { methodRuleOf } from '../../admin/auth/roles.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
-import { SETTING_LIMITS, type Settings } from '../../swarm/table/settings.ts'
 import type { Case } from './check.ts'
 import { infoHashOf } from './filled-cluster.ts'
 
@@ -31,7 +31,8 @@ const COMPANIONS: Readonly<Record<string, (value: number) => object>> = {
 function valuesOf({ localName, enum: choices, scalar }: DescField): readonly unknown[] {
   if (choices !== undefined) return choices.values.slice(1).map(({ number }) => number)
   if (scalar === ScalarType.BOOL) return [true, false]
-  const values = SETTING_LIMITS[localName as keyof Settings] ?? [TEXT_VALUES[localName]]
+  const setting = settingOf(localName as SettingName)
+  const values = 'min' in setting ? [setting.min, setting.max] : [TEXT_VALUES[localName]]
   assert.ok(values[0] !== undefined, `add a value for the setting ${localName} to TEXT_VALUES`)
   return values
 }

@@ -16,12 +16,7 @@ import { addCredentialEntry, passkeyImportEntry } from '@skep/tracker/swarm/cred
 import { listCredentials, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
 import { bootstrapEntry, settingsEntry } from '@skep/tracker/swarm/entries/entry.ts'
 import { EntryApplier } from '@skep/tracker/swarm/machine/apply.ts'
-import {
-  ClientFilter,
-  findClientListError,
-  findOriginListError,
-  writeClientLists,
-} from '@skep/tracker/swarm/table/client-lists.ts'
+import { ClientFilter, writeClientLists } from '@skep/tracker/swarm/table/client-lists.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
 import { tableLimitsForMemory } from '@skep/tracker/swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '@skep/tracker/swarm/table/settings.ts'
@@ -33,6 +28,7 @@ import {
   signedTarget,
   signedUrlData,
 } from '@skep/wire/crypto/signing.ts'
+import { CLIENT_LIST, ORIGIN_LIST } from '@skep/wire/tracker/setting-types.ts'
 import { mutateBytes, mutateText } from './mutate.ts'
 import { defineTarget, type FuzzTarget } from './parsers.ts'
 
@@ -143,7 +139,7 @@ function siteTargets(): FuzzTarget[] {
     defineTarget('client lists', (random, keep) => {
       const list = mutateText(random, '-qB,-TR3000-,A2', MAX_URL_LENGTH)
       keep(list)
-      if (findClientListError(list) !== null) return
+      if (CLIENT_LIST.findError(list) !== null) return
       writeClientLists(store.control, ['', list, ''])
       const peerId = random.pick(['-qB5000-', '-TR3000-', 'A2-1-36-']).padEnd(20, 'x')
       const isListed = list !== '' && list.split(',').some((prefix) => peerId.startsWith(prefix))
@@ -153,7 +149,7 @@ function siteTargets(): FuzzTarget[] {
     defineTarget('origin lists', (random, keep) => {
       const list = mutateText(random, 'https://a.example,https://*.b.example:8443', MAX_URL_LENGTH)
       keep(list)
-      if (list === '' || findOriginListError(list) !== null) return
+      if (list === '' || ORIGIN_LIST.findError(list) !== null) return
       writeClientLists(store.control, ['', '', list])
       if (list.split(',').some((entry) => filter.rejectsOrigin(entry.replace('*', 'www'))))
         throw new Error('the filter rejects an origin of its list')
