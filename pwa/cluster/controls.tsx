@@ -1,6 +1,6 @@
 // Parts that several cluster screens share: warnings, pages of lists, and controls that need a role.
 
-import type { ControlMethod } from '@skep/wire/tracker/consequences.ts'
+import type { ControlMethod } from '@skep/wire/tracker/control-methods.ts'
 import type { ComponentChildren } from 'preact'
 import { useState } from 'preact/hooks'
 import { DemoHint } from '../components/demo-hint.tsx'

@@ -3,13 +3,14 @@
 
 import type { MessageJsonType } from '@bufbuild/protobuf'
 import { signal as createSignal } from '@preact/signals'
-import type { ChangePreviewJson, Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { ChangePreviewJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type {
   ListSwarmsResponseJson,
   SwarmPeerJson,
   WatchSwarmsResponseJson,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-import { type ControlMethod, describeConsequences, hasPreview } from '@skep/wire/tracker/consequences.ts'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
+import { CONTROL_METHODS, type ControlMethod, type MethodOf } from '@skep/wire/tracker/control-methods.ts'
 import { MEMBER_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import type { ClusterEvent } from '../../model/leader-terms.ts'
 import type { ListedSwarm, WithZeroValues } from '../../model/swarms.ts'
@@ -30,8 +31,6 @@ const LIST_TIMEOUT_MS = 15_000
 const CLUSTER_SERVICE_PATH = '/skep.cluster.v1.Cluster/'
 const LIST_SWARMS_PATH = '/skep.tracker.v1.Tracker/ListSwarms'
 const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
-
-type Methods = typeof Cluster.method
 
 /** The code of a call to which the web UI's own server has not responded. */
 export const NO_RESPONSE = 'no_response'
@@ -98,7 +97,7 @@ export function callClusterApi<M extends ControlMethod>(
   request: object = {},
   member = defaultMember.peek(),
   timeoutMs = CALL_TIMEOUT_MS,
-): Promise<MessageJsonType<Methods[Uncapitalize<M> & keyof Methods]['output']>> {
+): Promise<MessageJsonType<MethodOf<M>['output']>> {
   return postJson(CLUSTER_SERVICE_PATH + method, request, member, timeoutMs)
 }
 
@@ -137,9 +136,11 @@ export async function changeCluster<M extends ControlMethod>(
 
 async function confirmChange(method: ControlMethod, request: object, prompt: Prompt): Promise<void> {
   const t = clusterMessages.value
-  const { preview }: { preview?: ChangePreviewJson } = hasPreview(method)
-    ? await callClusterApi(method, { ...request, dryRun: true }, undefined, CHANGE_TIMEOUT_MS)
-    : {}
+  const { preview } = (
+    CONTROL_METHODS[method].hasPreview
+      ? await callClusterApi(method, { ...request, dryRun: true }, undefined, CHANGE_TIMEOUT_MS)
+      : {}
+  ) as { preview?: ChangePreviewJson }
   const text = [...describeConsequences(method, request, preview, t.consequences), prompt.text]
     .join(' ')
     .trim()

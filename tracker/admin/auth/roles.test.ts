@@ -3,19 +3,23 @@
 import assert from 'node:assert/strict'
 import { type TestContext, test } from 'node:test'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { keysOf } from '@skep/wire/objects.ts'
 import { Cluster, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import {
+  CONTROL_METHODS,
+  methodRuleOf,
+  ROLES_ASCENDING,
+  type Role,
+} from '@skep/wire/tracker/control-methods.ts'
 import { type ClusterClient, clusterClient } from '../client/client.ts'
 import { type ControlledReplica, clusterServiceRoutes } from '../control/cluster.ts'
 import { ALWAYS_RUNNING_REPLICA_STUBS } from '../control/fixtures/fixture.ts'
 import { startControlServer } from '../control/server.ts'
-import { isRoleAtLeast, METHOD_ACCESS_RULES, ROLES_ASCENDING, type Role } from './roles.ts'
+import { isRoleAtLeast } from './roles.ts'
 import { type StoredToken, TokenAuthenticator, tokenDigestOf } from './tokens.ts'
 
 test('every control API method has a required role', () => {
-  assert.deepEqual(
-    Object.keys(METHOD_ACCESS_RULES).sort(),
-    Cluster.methods.map((method) => method.localName).sort(),
-  )
+  assert.deepEqual(Object.keys(CONTROL_METHODS).sort(), Cluster.methods.map((method) => method.name).sort())
 })
 
 /** A replica that is not a cluster member, so that authorized calls have no effect. */
@@ -55,7 +59,7 @@ async function startControlApi(t: TestContext) {
  */
 async function callAndGetDenialMessage(
   client: ClusterClient,
-  call: keyof typeof METHOD_ACCESS_RULES,
+  call: keyof typeof Cluster.method,
 ): Promise<string> {
   const make = client[call] as (request: unknown) => unknown
   const { methodKind } = Cluster.method[call]
@@ -73,16 +77,17 @@ async function callAndGetDenialMessage(
 test('a role permits the calls that require it or a lower role, and a denial names the required role', async (t) => {
   const { add, root } = await startControlApi(t)
   const clients = ROLES_ASCENDING.map((role) => [role, add(`a-${role}`, role)] as const)
-  for (const [call, { requiredRole: required }] of Object.entries(METHOD_ACCESS_RULES)) {
-    const { name } = Cluster.method[call as keyof typeof METHOD_ACCESS_RULES]
+  for (const call of keysOf(Cluster.method)) {
+    const { name } = Cluster.method[call]
+    const required = methodRuleOf({ name })!.role
     for (const [role, client] of clients)
       assert.equal(
-        await callAndGetDenialMessage(client, call as keyof typeof METHOD_ACCESS_RULES),
+        await callAndGetDenialMessage(client, call),
         isRoleAtLeast(role, required)
           ? ''
           : `${name} requires the ${required} role, but token "a-${role}" has the ${role} role`,
       )
-    assert.equal(await callAndGetDenialMessage(root, call as keyof typeof METHOD_ACCESS_RULES), '')
+    assert.equal(await callAndGetDenialMessage(root, call), '')
   }
 })
 

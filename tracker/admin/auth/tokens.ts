@@ -3,7 +3,8 @@
 // rejected.
 
 import { createHash, timingSafeEqual } from 'node:crypto'
-import type { Caller, Role } from './roles.ts'
+import type { Role } from '@skep/wire/tracker/control-methods.ts'
+import type { Caller } from './roles.ts'
 
 /** The stored attributes of an issued token. */
 export type StoredToken = {

@@ -1,15 +1,16 @@
 // Control API handlers for the access lists. A long list is read in pages and uploaded in parts.
 
 import { randomInt } from 'node:crypto'
-import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import { Code, ConnectError } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
-import { AccessList, AccessOperation, type Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { CountSwarms } from '../../shard/api/affected-swarms.ts'
 import { ALLOW_LIST, DENY_LIST } from '../../swarm/table/access.ts'
 import type { AccessOperation as Operation } from '../../swarm/table/list-operations.ts'
 import { type AccessOrNetworkList, DENIED_NETWORKS_LIST } from '../../swarm/table/networks.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { assertChangeSucceeded } from './errors.ts'
+import type { Handlers } from './handlers.ts'
 import { previewListChange } from './list-preview.ts'
 
 /** Maximum number of info_hashes in one response. */
@@ -29,10 +30,7 @@ const OPERATIONS_WITH_KEEP_OFF: Readonly<Record<number, Operation>> = {
 }
 
 /** Returns the handlers. `editor` throws the client-facing error if the replica is not a member yet. */
-export function accessHandlers(
-  editor: () => ClusterStateEditor,
-  countSwarms: CountSwarms,
-): Partial<ServiceImpl<typeof Cluster>> {
+export function accessHandlers(editor: () => ClusterStateEditor, countSwarms: CountSwarms) {
   /** The parts of the unfinished upload. Each part changes its ID, so that none can be lost or repeated. */
   let upload = { id: 0, parts: [] as Uint8Array[] }
   return {
@@ -86,7 +84,7 @@ export function accessHandlers(
       )
       return editor().accessListSummary(number)
     },
-  }
+  } satisfies Partial<Handlers>
 }
 
 function accessListIdOf(list: AccessList): AccessOrNetworkList {

@@ -5,8 +5,8 @@
 // checksum of the record before it (0 if unknown), which detects a feed that was rewritten, as in a copied
 // data directory. presence.ts adds a fourth part.
 
-import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
-import { type Cluster, SessionEvent } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Code, ConnectError } from '@connectrpc/connect'
+import { SessionEvent } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { FeedLine } from '../../shard/api/accounting.ts'
 import { type FeedPage, gapOfOldCursor, type ShardAccounting } from '../../shard/api/accounting.ts'
 import type { ShardAdmin } from '../../shard/api/admin.ts'
@@ -18,6 +18,7 @@ import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import type { ClusterStateEditor } from './changes.ts'
 import { assertChangeSucceeded } from './errors.ts'
+import type { Handlers } from './handlers.ts'
 
 const MAX_TRANSFERS_PER_PAGE = 1000
 export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
@@ -30,7 +31,7 @@ export function accountingHandlers(
   editor: () => ClusterStateEditor,
   allShards: () => ShardAccounting,
   admin: () => ShardAdmin,
-): Pick<ServiceImpl<typeof Cluster>, 'readTransfers' | 'listSessions' | 'changeHybridPairs'> {
+) {
   const limitOf = (pageSize: number): number =>
     Math.min(pageSize || Number.POSITIVE_INFINITY, MAX_TRANSFERS_PER_PAGE)
   return {
@@ -43,7 +44,7 @@ export function accountingHandlers(
       return { ...page, sessions: page.sessions.map(toLineMessage) }
     },
     changeHybridPairs: ({ pairs, remove }) => changeHybridPairs(editor(), admin, pairs, remove),
-  }
+  } satisfies Partial<Handlers>
 }
 
 function toLineMessage({ event, session, ...line }: FeedLine) {

@@ -11,7 +11,8 @@ import {
   type HandlerContext,
   type Interceptor,
 } from '@connectrpc/connect'
-import { type Caller, methodRuleOf, permissionErrorOf } from '../auth/roles.ts'
+import { methodRuleOf } from '@skep/wire/tracker/control-methods.ts'
+import { type Caller, permissionErrorOf } from '../auth/roles.ts'
 
 /**
  * An audit record: a requested change and its outcome. The keys are also the fields of the audit log line.

@@ -2,13 +2,7 @@
 // authentication are handled in server.ts.
 
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
-import {
-  Code,
-  ConnectError,
-  type ConnectRouter,
-  type HandlerContext,
-  type ServiceImpl,
-} from '@connectrpc/connect'
+import { Code, ConnectError, type ConnectRouter, type HandlerContext } from '@connectrpc/connect'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import {
   Cluster,
@@ -33,6 +27,7 @@ import { credentialHandlers } from './credential-handlers.ts'
 import { deleteSwarm } from './delete-swarm.ts'
 import { clusterUrlsOf } from './endpoints.ts'
 import { assertChangeSucceeded } from './errors.ts'
+import type { Handlers } from './handlers.ts'
 import { InjectedFaults } from './injected-faults.ts'
 import { type MembershipOperations, membershipHandlers } from './membership-handlers.ts'
 import { awaitingAllShards, shardHandlers } from './shards.ts'
@@ -91,7 +86,7 @@ export function clusterServiceRoutes(replica: ControlledReplica, handlers = clus
   return (router: ConnectRouter): void => void router.service(Cluster, handlers)
 }
 
-export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl<typeof Cluster>> {
+export function clusterHandlers(replica: ControlledReplica): Handlers {
   const requireMember = (): JoinedReplicaOperations => {
     const member = replica.memberOperations()
     if (member !== null) return member
@@ -102,6 +97,8 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
       Code.Unavailable,
     )
   }
+  const editor = () => requireMember().stateEditor
+  const admin = () => requireMember().shardAdmin
   const injectedFaults = new InjectedFaults()
   const statusFor = async ({ values }: HandlerContext): Promise<StatusMessage> => {
     const status = create(StatusResponseSchema, await replica.status())
@@ -112,7 +109,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
       deniedMethods: deniedMethodsOf(values.get(CALLER_CONTEXT_KEY).caller),
     }
   }
-  const handlers: Partial<ServiceImpl<typeof Cluster>> = {
+  const handlers: Handlers = {
     status: (_, context) => statusFor(context),
     async *watch({ periodMs }, context) {
       const { signal } = context
@@ -127,7 +124,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
         await sleepUnlessAborted(period, signal)
       }
     },
-    getSettings: () => ({ settings: toSettingsMessage(requireMember().stateEditor.store.settings) }),
+    getSettings: () => ({ settings: toSettingsMessage(editor().store.settings) }),
     async changeSettings(request) {
       const { stateEditor, countSwarms } = requireMember()
       const settings = fromSettingsMessage(request)
@@ -137,22 +134,15 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
         ...(request.dryRun && { preview: mayRejectPeers(settings) ? await countSwarms({ settings }) : {} }),
       }
     },
-    ...accessHandlers(
-      () => requireMember().stateEditor,
-      (selection) => requireMember().countSwarms(selection),
-    ),
-    deleteSwarm: (request) => deleteSwarm(requireMember().stateEditor, request),
+    ...accessHandlers(editor, (selection) => requireMember().countSwarms(selection)),
+    deleteSwarm: (request) => deleteSwarm(editor(), request),
     top: () => toTopResponse(requireMember().topTalkers()),
     history: ({ day, live }) => requireMember().history(live ? 'live' : day ? 'day' : 'hour'),
-    ...accountingHandlers(
-      () => requireMember().stateEditor,
-      () => requireMember().shardAccounting,
-      () => requireMember().shardAdmin,
-    ),
-    ...shardHandlers(() => requireMember().shardAdmin),
+    ...accountingHandlers(editor, () => requireMember().shardAccounting, admin),
+    ...shardHandlers(admin),
     ...membershipHandlers(() => requireMember().replica, injectedFaults),
     ...credentialHandlers(
-      () => requireMember().stateEditor.credentials,
+      () => editor().credentials,
       (found) => requireMember().shardAccounting.withTotals(found),
     ),
     snapshot: async () => ({ snapshotIndex: BigInt(await requireMember().replica.takeSnapshot()) }),
@@ -171,7 +161,7 @@ export function clusterHandlers(replica: ControlledReplica): Partial<ServiceImpl
     },
     ...lifecycleHandlers(replica, requireMember, injectedFaults),
   }
-  return awaitingAllShards(handlers, () => requireMember().shardAdmin)
+  return awaitingAllShards(handlers, admin)
 }
 
 /**
@@ -200,7 +190,7 @@ function lifecycleHandlers(
   replica: ControlledReplica,
   requireMember: () => JoinedReplicaOperations,
   injectedFaults: InjectedFaults,
-): Partial<ServiceImpl<typeof Cluster>> {
+) {
   return {
     async drain({ forMs, undo }, { signal }) {
       if (forMs > MAX_DRAIN_DURATION_MS)
@@ -237,5 +227,5 @@ function lifecycleHandlers(
       if (problem !== '') throw new ConnectError(problem, Code.InvalidArgument)
       return { options: replica.overridableConfig.listOverridableOptions() }
     },
-  }
+  } satisfies Partial<Handlers>
 }

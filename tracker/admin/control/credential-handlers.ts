@@ -2,18 +2,17 @@
 // credentials.ts. List calls never return secrets.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
-import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import { Code, ConnectError } from '@connectrpc/connect'
 import {
-  type Cluster,
   type PasskeySchema,
   TokenRole,
   type TokenSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { ROLES_ASCENDING, type Role } from '@skep/wire/tracker/control-methods.ts'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
-import type { Role } from '../auth/roles.ts'
-import { ROLES_ASCENDING } from '../auth/roles.ts'
 import { type CredentialManager, notFoundFailure } from './credentials.ts'
 import { assertChangeSucceeded } from './errors.ts'
+import type { Handlers } from './handlers.ts'
 
 /** Adds the usage on the other shards to credentials. */
 type WithTotals = (credentials: readonly Credential[]) => Promise<readonly Credential[]>
@@ -30,10 +29,7 @@ export const PROTO_ROLE_BY_NAME: { readonly [R in Role]: TokenRole } = {
  * Returns the control API handlers for passkeys, client keys and tokens. `cluster` throws the client-facing
  * error if the replica is not a member yet.
  */
-export function credentialHandlers(
-  cluster: () => CredentialManager,
-  withTotals: WithTotals,
-): Partial<ServiceImpl<typeof Cluster>> {
+export function credentialHandlers(cluster: () => CredentialManager, withTotals: WithTotals) {
   const revoke = async (kind: 'passkey' | 'key' | 'token', name: string): Promise<Record<string, never>> => {
     assertChangeSucceeded(await cluster().revoke(kind, name))
     return {}
@@ -101,7 +97,7 @@ export function credentialHandlers(
       return { token: toTokenProto(added.credential), text: added.secretText }
     },
     revokeToken: ({ name }) => revoke('token', name),
-  }
+  } satisfies Partial<Handlers>
 }
 
 function readPage(

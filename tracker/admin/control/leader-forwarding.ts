@@ -5,10 +5,11 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { create, type DescMethod, fromBinary, type Message, toBinary } from '@bufbuild/protobuf'
-import { Code, ConnectError, type Interceptor, type ServiceImpl } from '@connectrpc/connect'
+import { Code, ConnectError, type Interceptor } from '@connectrpc/connect'
 import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import { count, decodeJson, encodeJson, text } from '@skep/wire/json.ts'
 import { Cluster, type DeleteSwarmRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { methodRuleOf, ROLES_ASCENDING } from '@skep/wire/tracker/control-methods.ts'
 import * as v from 'valibot'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { Channel, ChannelTarget, ShardChannels } from '../../shard/transport/channels.ts'
@@ -18,7 +19,6 @@ import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { ROLES_ASCENDING } from '../auth/roles.ts'
 import {
   type AuditSink,
   CALLER_CONTEXT_KEY,
@@ -26,19 +26,10 @@ import {
   RESPONSE_METADATA_KEY,
   runAudited,
 } from './audit.ts'
-import { GRANTING_METHODS, RESTRICTING_METHODS } from './shards.ts'
+import type { Handlers } from './handlers.ts'
 
 const SERVICE = 'control-call'
-/** The leader of shard 0 serves these methods. */
-const CONFIG_METHODS = [...GRANTING_METHODS, ...RESTRICTING_METHODS, 'stagePasskeys'] as const
-const FORWARDED_METHODS = [
-  ...CONFIG_METHODS,
-  'deleteSwarm',
-  'promoteMembers',
-  'demoteMembers',
-  'removeMember',
-  'transferLeadership',
-] as const
+const FORWARDED_METHODS = Cluster.methods.filter((method) => methodRuleOf(method)!.route !== 'local')
 /** Time for the leader's response. A long access list takes many log entries on every shard. */
 const RESPONSE_TIMEOUT_MS = 300_000
 const APPLY_POLL_INTERVAL_MS = 5
@@ -46,7 +37,7 @@ const LEADER_POLL_INTERVAL_MS = 100
 
 /** `request` and `response` are protobuf messages in base64. */
 const callSchema = v.object({
-  method: v.picklist(FORWARDED_METHODS),
+  method: v.picklist(FORWARDED_METHODS.map(({ localName }) => localName as keyof typeof Cluster.method)),
   request: text,
   caller: v.object({ name: text, role: v.picklist(ROLES_ASCENDING) }),
   address: text,
@@ -57,7 +48,7 @@ type ForwarderOptions = {
   readonly store: Store
   readonly channels: ShardChannels
   readonly replica: Pick<ReplicaHandle, 'status'>
-  readonly handlers: Partial<ServiceImpl<typeof Cluster>>
+  readonly handlers: Handlers
   readonly audit: AuditSink
   readonly requestTimeoutMs: number
 }
@@ -94,7 +85,7 @@ export class LeaderForwarder {
     shard?: number,
   ): Promise<Message | null> {
     const { store, replica, requestTimeoutMs } = this.options
-    if (!isAmong(FORWARDED_METHODS, method)) return null
+    if (!FORWARDED_METHODS.includes(method)) return null
     const routes = new ShardRoutes(store)
     shard ??= servingShardOf(routes, method, message)
     const isForOtherShard = shard !== routes.localShard
@@ -195,13 +186,9 @@ export class LeaderForwarder {
   }
 }
 
-function isAmong(names: readonly string[], method: DescMethod): boolean {
-  return names.includes(method.localName)
-}
-
 /** Returns the shard whose leader serves a call. */
 function servingShardOf(routes: ShardRoutes, method: DescMethod, message: Message): number {
-  if (isAmong(CONFIG_METHODS, method)) return CONFIG_SHARD
+  if (methodRuleOf(method)!.route !== 'leader') return CONFIG_SHARD
   const { infoHash } = message as Partial<DeleteSwarmRequest>
   return routes.isSharded && infoHash?.length === INFO_HASH_BYTES
     ? routes.ownerOf(routes.slotOf(toWords(infoHash), 0))

@@ -2,12 +2,13 @@
 // leader validates membership requests (membership/requests.ts), and its error messages are passed through
 // unchanged.
 
-import { Code, ConnectError, type ServiceImpl } from '@connectrpc/connect'
+import { Code, ConnectError } from '@connectrpc/connect'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
-import { type Cluster, Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { Cut, OwnFault } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { notLeaderMessage } from '../../consensus/membership/requests.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import type { Handlers } from './handlers.ts'
 import type { InjectedFaults } from './injected-faults.ts'
 
 export type MembershipOperations = Pick<
@@ -29,10 +30,7 @@ const LINK_CUT_DIRECTIONS = { [Cut.OUT]: 'out', [Cut.IN]: 'in', [Cut.BOTH]: 'bot
  * Returns the control API handlers for membership, the event log and fault injection. `replica` throws the
  * client-facing error if the replica is not a member yet.
  */
-export function membershipHandlers(
-  replica: () => MembershipOperations,
-  injectedFaults: InjectedFaults,
-): Partial<ServiceImpl<typeof Cluster>> {
+export function membershipHandlers(replica: () => MembershipOperations, injectedFaults: InjectedFaults) {
   const submit = async (
     request: Parameters<MembershipOperations['changeMembership']>[0],
   ): Promise<{ message: string }> => {
@@ -97,7 +95,7 @@ export function membershipHandlers(
       injectedFaults.add({ ...fault, member: other.name })
       return {}
     },
-  }
+  } satisfies Partial<Handlers>
 }
 
 function requireNames(members: readonly string[]): readonly string[] {

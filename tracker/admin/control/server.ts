@@ -21,6 +21,7 @@ import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import { mapValues } from '@skep/wire/objects.ts'
+import { methodRuleOf } from '@skep/wire/tracker/control-methods.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { openFileShares } from '../../threads/open-files.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
@@ -28,7 +29,7 @@ import { monotonicMs } from '../../threads/state.ts'
 import { IDLE_SWEEP_INTERVAL_MS, PeriodicClientSweeper } from '../../threads/sweeper.ts'
 import { type AuthRejection, authenticate, parseBearerToken } from '../auth/guard.ts'
 import { InvalidTokenLimiter } from '../auth/invalid-tokens.ts'
-import { METHOD_ACCESS_RULES, slotOwnerOf } from '../auth/roles.ts'
+import { slotOwnerOf } from '../auth/roles.ts'
 import type { TokenAuthenticator, VerifiedToken } from '../auth/tokens.ts'
 import {
   type AuditRecord,
@@ -57,10 +58,6 @@ const MAX_REQUEST_BYTES = 8 * 1024 * 1024
 const REQUEST_BODY_TIMEOUT_MS = 60_000
 const RESTORE_RPC_PATH = '/skep.cluster.v1.Cluster/RestoreSwarms'
 const BACKUP_RPC_PATH = '/skep.cluster.v1.Cluster/SaveSnapshot'
-/** The lowercase names of the RPCs that have no deadline, because they change nothing by themselves. */
-const RPC_NAMES_WITHOUT_DEADLINE = Object.entries(METHOD_ACCESS_RULES).flatMap(([name, { isAudited }]) =>
-  isAudited ? [] : name.toLowerCase(),
-)
 /** Timeout between requests, including the next one's headers. Node.js closes idle HTTP/1.1 sooner. */
 const IDLE_TIMEOUT_MS = 60_000
 const LOOPBACK_ADDRESS_PATTERN = /^(::ffff:)?127\.|^::1$/
@@ -376,7 +373,8 @@ export class ControlServer {
     const waitedMs = nowMs - this.stallDetector.arrivalTimeMs(nowMs)
     if (method !== 'POST' || waitedMs <= (this.options.requestTimeoutMs ?? Number.POSITIVE_INFINITY))
       return null
-    if (RPC_NAMES_WITHOUT_DEADLINE.includes(url.slice(url.lastIndexOf('/') + 1).toLowerCase())) return null
+    // A call that is not audited has no deadline, because it changes nothing by itself.
+    if (methodRuleOf({ name: url.slice(url.lastIndexOf('/') + 1) })?.isAudited === false) return null
     const message = 'the replica did not read this request in time and changed nothing; try again'
     return { status: 503, body: { code: 'unavailable', message } }
   }

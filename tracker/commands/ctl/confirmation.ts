@@ -5,12 +5,8 @@ import { createInterface } from 'node:readline/promises'
 import { create, type DescMethod, toJson } from '@bufbuild/protobuf'
 import { ExitError } from '@skep/runtime/command.ts'
 import { type ChangePreview, Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import {
-  type ControlMethod,
-  describeConsequences,
-  hasPreview,
-  supportsPreviews,
-} from '@skep/wire/tracker/consequences.ts'
+import { describeConsequences, supportsPreviews } from '@skep/wire/tracker/consequences.ts'
+import { CONTROL_METHODS, type ControlMethod } from '@skep/wire/tracker/control-methods.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
 
 export const YES_OPTION = [
@@ -36,8 +32,9 @@ export function confirmingClient(
   const confirmedWarnings = new Set<string>()
   const confirm = async (method: DescMethod, call: Call, request: object): Promise<void> => {
     const name = method.name as ControlMethod
-    if (hasPreview(name)) await requirePreviews(client)
-    const { preview } = hasPreview(name) ? await call({ ...request, dryRun: true }) : {}
+    const { hasPreview } = CONTROL_METHODS[name]
+    if (hasPreview) await requirePreviews(client)
+    const { preview } = hasPreview ? await call({ ...request, dryRun: true }) : {}
     const json = toJson(method.input, create(method.input, request as never)) as object
     const warning = describeConsequences(name, json, preview).join(' ')
     if (warning === '' || (preview === undefined && confirmedWarnings.has(warning))) return

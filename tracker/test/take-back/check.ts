@@ -1,15 +1,11 @@
 // The check that changes can be taken back. It makes a change in a filled cluster, lets the sweeps run, takes
 // the change back as far as an operator could, and compares the backups. Whatever differs must be declared in
-// lib/wire/tracker/consequences.ts, and `skep ctl` must have said so while the cluster was still unchanged.
+// control-methods.ts, and `skep ctl` must have said so while the cluster was still unchanged.
 
 import assert from 'node:assert/strict'
 import { keysOf } from '@skep/wire/objects.ts'
-import {
-  CONSEQUENCE_MESSAGES,
-  type ControlMethod,
-  LOSSES_BY_METHOD,
-  type Loss,
-} from '@skep/wire/tracker/consequences.ts'
+import { CONSEQUENCE_MESSAGES } from '@skep/wire/tracker/consequences.ts'
+import { CONTROL_METHODS, type ControlMethod, type Loss } from '@skep/wire/tracker/control-methods.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
 import { confirmingClient } from '../../commands/ctl/confirmation.ts'
 import type { Backup } from '../../swarm/backup/fixtures/backup.ts'
@@ -78,7 +74,7 @@ export async function checkCase<Context>(
 
   const warning = warnings.join(' ')
   const losses = methods
-    .flatMap((method) => keysOf(LOSSES_BY_METHOD[method]))
+    .flatMap((method) => keysOf(CONTROL_METHODS[method].losses))
     .filter((loss) => names(warning, loss))
   const permitted = losses.flatMap((loss) => FACTS_BY_LOSS[loss])
   const differences = [...difference].map(([kind, count]) => `${count} ${kind}`).join(', ')

@@ -4,7 +4,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { LOSSES_BY_METHOD } from '@skep/wire/tracker/consequences.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { Announcer } from '../../swarm/queries/announce.ts'
 import { toWords } from '../../swarm/records/record.ts'
@@ -16,9 +15,9 @@ import { TABLE_CASES } from './table-cases.ts'
 /** Two passes of the slowest sweep. */
 const SETTLE_SECONDS = 120
 
-test('every call of the control API has a declaration and a case', () => {
+test('every call of the control API has a case', () => {
   const checked = new Set<string>([...TABLE_CASES, ...PROCESS_CASES].flatMap(({ methods }) => methods))
-  const missing = Cluster.methods.filter(({ name }) => !(name in LOSSES_BY_METHOD && checked.has(name)))
+  const missing = Cluster.methods.filter(({ name }) => !checked.has(name))
   assert.deepEqual(
     missing.map(({ name }) => name),
     [],
