@@ -79,6 +79,17 @@ test('a snapshot arrives complete with its MsgSnap, and success is reported to R
   assert.equal(w.activeLogRetentionCount, 0)
 })
 
+test('a snapshot counts as arriving only while its parts keep coming', async () => {
+  const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(20, 200))
+  const senderIds: number[] = []
+  w.beforePartDelivery = async () => {
+    w.nowMs += w.deliveredPartCount === 2 ? 5000 : 1000
+    senderIds.push(w.receiver.currentSenderId())
+  }
+  await runTransfer(w)
+  assert.deepEqual(senderIds, [0, 1, 0, 1, 1])
+})
+
 test('a broken snapshot stream resumes at the first part that the receiver lacks', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(20, 200))
   w.pendingFaults.push('ok', 'ok', 'ok', 'break')

@@ -4,27 +4,25 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { LinkQuality } from '../links/link-monitor.ts'
-import { IgnoredVoters } from './connectivity.ts'
+import { type Connectivity, IgnoredVoters } from './connectivity.ts'
 
 const VOTER_IDS = [1, 2, 3]
 const LEADER_ID = 3
 const NO_HISTORY = { delaysRequests: false, badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
 
+/** Returns voters whose links are good, except those of the leader, which serves none of them. */
+function withLeaderLinks(leaderState: LinkQuality['state']): Connectivity {
+  const linkBetween = (a: number, b: number): LinkQuality => {
+    const state = a === LEADER_ID || b === LEADER_ID ? leaderState : 'good'
+    return { ...NO_HISTORY, state, usability: state }
+  }
+  return { voterSets: [VOTER_IDS], voterIds: VOTER_IDS, linkBetween, rankOf: Number, isServed: () => false }
+}
+
 test('an ignored leader is heard again only when a link is usable for more than a moment', () => {
   const ignoredVoters = new IgnoredVoters(2000)
   const isIgnoredWith = (state: LinkQuality['state'], step: number): boolean => {
-    const linkBetween = (a: number, b: number): LinkQuality =>
-      a === LEADER_ID || b === LEADER_ID
-        ? { ...NO_HISTORY, state, usability: state }
-        : { ...NO_HISTORY, state: 'good', usability: 'good' }
-    const connectivity = {
-      voterSets: [VOTER_IDS],
-      voterIds: VOTER_IDS,
-      linkBetween,
-      rankOf: Number,
-      isServed: () => false,
-    }
-    ignoredVoters.update(connectivity, LEADER_ID, Number.NEGATIVE_INFINITY, 500 * step)
+    ignoredVoters.update(withLeaderLinks(state), LEADER_ID, Number.NEGATIVE_INFINITY, 500 * step)
     return ignoredVoters.has(LEADER_ID)
   }
   const states = ['unsteady', 'bad', 'unsteady', 'good', 'unsteady'] as const
@@ -57,4 +55,13 @@ test('earlier faults delay the election only while the leader serves every follo
     [3000, 4000].map((ms) => isIgnoredWith([1], ms)),
     [false, true],
   )
+})
+
+test('a follower listens to an ignored leader again from time to time if no election follows', () => {
+  const ignoredVoters = new IgnoredVoters(2000)
+  const isIgnoredAt = (nowMs: number): boolean => {
+    ignoredVoters.update(withLeaderLinks('bad'), LEADER_ID, Number.NEGATIVE_INFINITY, nowMs)
+    return ignoredVoters.has(LEADER_ID)
+  }
+  assert.deepEqual([0, 7999, 8000, 9999, 10_000].map(isIgnoredAt), [true, true, false, false, true])
 })

@@ -137,6 +137,21 @@ test('probes that wait behind a snapshot do not count', () => {
   assert.deepEqual(run(20_000, busy), atBothEnds('good, faults: 0'))
 })
 
+test('a late bulk channel delays no requests, but a late appends channel does', () => {
+  const delaysRequests = (lateChannel: Channel): boolean => {
+    const { run, monitors, now } = startPair()
+    run(5000, (_from, channel) => (channel === lateChannel ? Infinity : 0))
+    return monitors[0]!.measuredBy(1, now())[0]!.delaysRequests
+  }
+  assert.deepEqual([delaysRequests(BULK_CHANNEL), delaysRequests(APPENDS_CHANNEL)], [false, true])
+})
+
+test('a link that keeps losing probes is unusable, although its round trip is short', () => {
+  const { run, monitors, now } = startPair()
+  run(10_000, () => (now() % 1000 < 500 ? Infinity : 0))
+  assert.equal(monitors[0]!.measuredBy(1, now())[0]!.usability, 'bad')
+})
+
 test('an unfit disk makes the link bad at both ends', () => {
   const { run, state } = startPair()
   state.isDiskUnfit = true
