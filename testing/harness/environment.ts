@@ -27,3 +27,9 @@ export function environmentWithoutSkepVariables(): NodeJS.ProcessEnv {
     ...NO_REGISTRY,
   }
 }
+
+/**
+ * For processes that allocate many large swarm tables and write little of each. Without a fixed threshold,
+ * glibc serves them from its heap and zero-fills them, which takes time and makes them resident (mallopt(3)).
+ */
+export const MAP_LARGE_ALLOCATIONS = { MALLOC_MMAP_THRESHOLD_: String(2 ** 20) }

@@ -11,7 +11,10 @@ import { type MemberFault, MemberFaults, repeat } from './member-faults.ts'
 import { runUntil } from './run.ts'
 
 const SHOWN_EVENTS = /^(leader ignored|election delayed|transfer.*|elected)$/
-const START_MS = 15_000
+/** The time for the links to become good, and the longer one for `--prefer-highest` to have its effect. */
+const [START_MS, START_WITH_PREFERENCE_MS] = [7000, 15_000]
+/** Joins cause much of a run's cost. */
+const MEAN_CLIENT_PAUSE_MS = 500
 /** A member counts as unserved without a join for this long. */
 const UNSERVED_MS = 3000
 
@@ -57,12 +60,13 @@ test('the leadership rules match the cases in testdata/leadership.txt', async (t
   await runCases(new URL('testdata/leadership.txt', import.meta.url), async (c) => {
     if (c.command === 'start') {
       const count = integerOption(c, 'voters', 3)
+      const preferHighest = c.args.includes('prefer-highest')
       cluster?.destroyRaftGroups()
-      cluster = await startCluster(count, count, { preferHighest: c.args.includes('prefer-highest') })
+      cluster = await startCluster(count, count, { preferHighest, meanClientPauseMs: MEAN_CLIENT_PAUSE_MS })
       ends = []
       cluster.makeClientNetworkLossless()
       for (const [i, client] of cluster.clients.entries()) client.joinRepeatedlyAt(i + 1)
-      await run(cluster, START_MS)
+      await run(cluster, preferHighest ? START_WITH_PREFERENCE_MS : START_MS)
     }
     if (c.command === 'heal' || c.command === 'fault') for (const end of ends.splice(0)) end()
     if (c.command === 'fault' || c.command === 'also')

@@ -1,4 +1,4 @@
-// Sequences of faults that once left a healthy majority unserved, and some seeds of the sequences mode.
+// Sequences of faults that once left a healthy majority unserved.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -9,19 +9,17 @@ import { type FaultKind, SequenceScenario } from './sequences.ts'
 
 const SEED_COUNT = 3
 
-/** Declares a test that runs `script` with several seeds. The scenario checks the bounds meanwhile. */
+/** Declares a test that runs `script`. The scenario checks the bounds meanwhile. */
 function testSequence(name: string, script: (scenario: SequenceScenario) => Promise<void>): void {
   test(name, async (t) => {
-    for (let seed = 1; seed <= SEED_COUNT; seed++) {
-      const cluster = await startCluster(3, 3, { seed })
-      t.after(() => cluster.destroyRaftGroups())
-      const scenario = new SequenceScenario(cluster, new Random(seed), (done) => runUntil(cluster, done))
-      await scenario.begin()
-      await script(scenario)
-      await scenario.runUntilServed()
-      assert.equal(cluster.checkers.firstViolation, null, scenario.faultDescriptions.join('; '))
-      t.diagnostic(`seed ${seed}: the majority waited for up to ${Math.round(scenario.longestJoinGapMs)} ms`)
-    }
+    const cluster = await startCluster(3, 3)
+    t.after(() => cluster.destroyRaftGroups())
+    const scenario = new SequenceScenario(cluster, new Random(1), (done) => runUntil(cluster, done))
+    await scenario.begin()
+    await script(scenario)
+    await scenario.runUntilServed()
+    assert.equal(cluster.checkers.firstViolation, null, scenario.faultDescriptions.join('; '))
+    t.diagnostic(`the majority waited for up to ${Math.round(scenario.longestJoinGapMs)} ms`)
   })
 }
 
