@@ -17,7 +17,6 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     'console-faults': ["The tracker's web UI while replicas fail", 'pwa/e2e/console-faults/main.ts'],
     crash: ['Tracker recovery after kill -9, full disks and damaged files', 'tracker/e2e/crash/main.ts'],
     'crash-agent': ['Agent recovery after kill -9, and file ownership', 'agent/e2e/crash/main.ts'],
-    fuzz: ['All parsers and a real socket, with malformed input', 'testing/e2e/fuzz/main.ts'],
     hostile: ['The agent against malicious peers', 'agent/e2e/hostile/main.ts'],
     import: ["The agent's import from qBittorrent and Transmission", 'agent/e2e/import/main.ts'],
     kube: ['The operator, chart and image on a real Kubernetes cluster', 'operator/e2e/main.ts'],
@@ -51,15 +50,15 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     websockets: ['Replicas that are full of browsers, also during a flood', 'tracker/e2e/websockets/main.ts'],
     webtorrent: ['WebTorrent, P2P video and rooms across a failover', 'tracker/e2e/webtorrent/main.ts'],
   },
+  // search/plan.ts lists their modes.
   sim: {
+    tracker: ['Tracker clusters under injected faults', 'tracker/sim/runner/sim.ts'],
+    shards: ['Migrations between shards under injected faults', 'tracker/sim/shards/sim.ts'],
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],
     session: ["One agent's torrents and their files", 'agent/sim/session/sim.ts'],
+    dht: ["The agent's DHT during an outage", 'agent/sim/dht/sim.ts'],
     operator: ['The operator against a simulated Kubernetes', 'operator/sim/sim.ts'],
-    shards: [
-      'Migrations between shards under injected faults',
-      '--max-semi-space-size=32 tracker/sim/shards/sim.ts',
-    ],
-    tracker: ['Tracker clusters under injected faults', '--max-semi-space-size=32 tracker/sim/runner/sim.ts'],
+    fuzz: ['All parsers and a real socket, with malformed input', 'testing/e2e/fuzz/main.ts'],
   },
   bench: {
     agent: ['Transfers, home connections and datasets, beside other clients', 'load/bench/agent/main.ts'],

@@ -1,5 +1,5 @@
 // Runs a few seeds of the Torrent simulator, and checks that each invariant can fail.
-// `npm run sim -- operator` runs thousands of seeds.
+// `npm run search -- operator` runs more seeds.
 
 import assert from 'node:assert/strict'
 import { before, test } from 'node:test'
@@ -12,13 +12,13 @@ import { simulateTorrent } from './torrents.ts'
 
 const SEED_COUNT = 2
 
-function reproCommand(seed: number): string {
-  return `npm run sim -- operator --seeds 1 --from ${seed} --trace`
-}
-
 test('a Torrent keeps its content and becomes Ready while nodes die, join and fill up', async () => {
   for (let seed = 1; seed <= SEED_COUNT; seed++)
-    assert.equal(await simulateTorrent(seed), null, `${reproCommand(seed)} --torrents`)
+    assert.equal(
+      await simulateTorrent(seed),
+      null,
+      `npm run sim -- operator --torrents --seed ${seed} --trace`,
+    )
 })
 
 test('two simulations with the same random seed produce the same trace', async () => {

@@ -8,20 +8,6 @@ import type { Fault } from './runner/faults.ts'
 import { type RunMode, runSimulation } from './runner/run.ts'
 
 const MAX_SEEDS_TO_FIND_BUG = 100
-/** The seeds that last found the rare bugs. Their search starts there instead of at 1. */
-const FIRST_SEEDS: Partial<Record<InjectedBug, number>> = {
-  'follower-needs-no-lease': 67,
-  'records-copy-address': 62,
-  'heartbeats-await-disk': 29,
-  'trusts-any-leader': 28,
-  'breaks-lease-promise': 22,
-  'serves-expired-requests': 17,
-  'resends-expired-changes': 9,
-  'snapshot-not-isolated': 9,
-  'prefers-sick-members': 62,
-  'rule-ignores-version': 6,
-  'raises-version-early': 27,
-}
 
 /**
  * For each injected bug, the violation message that the simulator must report. Where random runs would take
@@ -85,8 +71,7 @@ const EXPECTED_VIOLATIONS: Record<
 for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])
   test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async (t) => {
     const [check, faults = null, run = {}] = EXPECTED_VIOLATIONS[injectedBug]
-    const firstSeed = FIRST_SEEDS[injectedBug] ?? 1
-    for (let seed = firstSeed; seed < firstSeed + MAX_SEEDS_TO_FIND_BUG; seed++) {
+    for (let seed = 1; seed <= MAX_SEEDS_TO_FIND_BUG; seed++) {
       const { firstViolation } = await runSimulation({
         seed,
         memberCount: 3,

@@ -1,15 +1,10 @@
-// Tests the DHT's invariants (fixtures/outages.ts) in chosen and in random scenarios. `DHT_SEEDS=500` runs
-// more random ones.
+// Tests the DHT's invariants (fixtures/outages.ts) in chosen scenarios. `npm run search -- dht` runs random
+// ones.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { MINUTE_MS } from './fixtures/network.ts'
-import {
-  assertSurvivesOutage,
-  countAnnouncesWhileFlapping,
-  randomScenario,
-  type Scenario,
-} from './fixtures/outages.ts'
+import { assertSurvivesOutage, countAnnouncesWhileFlapping, type Scenario } from './fixtures/outages.ts'
 
 const SHORT_OUTAGE: Scenario = {
   seed: 1,
@@ -41,7 +36,3 @@ test('repeated outages do not repeat the announces of all torrents each time', a
   const count = await countAnnouncesWhileFlapping({ ...SHORT_OUTAGE, outageMs: MINUTE_MS })
   assert.ok(count <= 3, `${count} announces`)
 })
-
-for (let seed = 1; seed <= Number(process.env.DHT_SEEDS ?? 3); seed++)
-  test(`the DHT recovers from a random outage (seed ${seed})`, () =>
-    assertSurvivesOutage(randomScenario(seed)))

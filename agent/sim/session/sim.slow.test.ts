@@ -1,4 +1,4 @@
-// Runs some seeds of the session simulator, and shows that it finds each known bug.
+// Runs the seeds of the session simulator that once found bugs, and shows that it finds each planted bug.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -7,11 +7,7 @@ import { simulateSession } from './simulation.ts'
 
 const MAX_SEEDS_PER_CANARY = 1000
 
-test('no seed violates a rule', async () => {
-  for (let seed = 1; seed <= 100; seed++)
-    assert.equal((await simulateSession(seed)).violation, null, `seed ${seed}`)
-})
-
+// These races have no scripted test. A change of the simulator can turn each seed into another run.
 for (const [seed, behavior] of [
   [354, 'a complete torrent streams while it waits for the state'],
   [420, 'a stream does not fail after its torrent has left the queue'],

@@ -1,24 +1,19 @@
-// Entry point of `npm run e2e -- fuzz`. Runs the same number of seeded cases for every parser, then fuzzes
-// the UDP packet handler, and finally a real tracker process over a socket. The run fails on an exception,
-// memory growth, log flooding or bad input that is not counted.
+// Entry point of `npm run sim -- fuzz`. Sends seeded, malformed input to the parsers, the UDP packet handler
+// or a real tracker process. A run fails on an exception, memory growth, log flooding or bad input that is
+// not counted.
 
-import assert from 'node:assert/strict'
-import { after, before, describe, test } from 'node:test'
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { setImmediate } from 'node:timers/promises'
+import { inspect } from 'node:util'
 import { setFlagsFromString } from 'node:v8'
 import { runInNewContext } from 'node:vm'
-import { integerArgumentParser } from '@skep/runtime/command.ts'
-import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { Flag, integerArgumentParser } from '@skep/runtime/command.ts'
 import { freePorts } from '@skep/testing/harness/ports.ts'
-import { assertNoFaults, NO_TIMEOUT } from '@skep/testing/harness/scenarios.ts'
-import {
-  enterSuite,
-  numberRangeParser,
-  print,
-  seedOption,
-  suiteCommand,
-} from '@skep/testing/harness/suite.ts'
+import { exitOnSignals } from '@skep/testing/harness/processes.ts'
 import { Random } from '@skep/testing/sim/random.ts'
+import { type Outcome, runSimulator, simulatorCommand } from '@skep/testing/sim/simulator.ts'
 import { shardLinkTarget } from './shard-links.ts'
 import { fuzzSocket } from './socket.ts'
 import { backupFileTarget } from './targets/backup-file.ts'
@@ -46,92 +41,15 @@ import { TRACKER_TARGETS } from './targets/trackers.ts'
 import { UTP_TARGETS } from './targets/utp.ts'
 import { webTorrentTarget } from './targets/webtorrent.ts'
 
-const CASES_PER_MINUTE = 20_000
-const MAX_MINUTES = 600
 /** Maximum heap growth during a run. It allows for caches and compiled code, but not for a leak per case. */
 const MAX_HEAP_GROWTH_BYTES = 32 << 20
-/**
- * Parsers must finish by this fraction of the total time, and packets by `PACKET_SHARE`. The socket test gets
- * the rest.
- */
-const PARSER_TIME_SHARE = 0.65
-const PACKET_SHARE = 0.85
-/** Minimum time for each of the three phases. */
-const MIN_PHASE_MS = 5000
-/** Number of cases that a target runs before the next target's turn. */
+/** Number of cases between two turns of the event loop. */
 const CASES_PER_TURN = 512
-/** Number of warm-up rounds before the baseline heap size is taken. */
-const WARMUP_TURNS = 32
-const PROGRESS_INTERVAL_MS = 60_000
+/** Number of cases before the baseline heap size is taken. A shorter run does not check the heap. */
+const WARMUP_CASES = 32 * CASES_PER_TURN
 /** Short stack traces, so that parsers that reject input by throwing stay fast. */
 const MAX_STACK_FRAMES = 4
 
-setFlagsFromString('--expose-gc')
-// Silence the warnings that parsers emit for malformed input.
-process.removeAllListeners('warning')
-const collectGarbage = runInNewContext('gc') as () => void
-
-async function heapBytesAfterGc(): Promise<number> {
-  collectGarbage()
-  // node:test forgets the collected promises only in a later turn.
-  await setImmediate()
-  collectGarbage()
-  return process.memoryUsage().heapUsed
-}
-
-/** Runs the cases with the numbers from `first` to `end` - 1. An error shows the input. */
-async function runCases(target: FuzzTarget, random: Random, first: number, end: number): Promise<void> {
-  for (let i = first; i < end; i++)
-    try {
-      const result = target.run(random)
-      if (result !== undefined) await result
-    } catch (cause) {
-      const { last } = target
-      const input = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
-      throw new Error(`case ${i} with the input ${input}`, { cause })
-    }
-}
-
-/** Declares a test per target. They take turns, until each has run `maxCases` cases or the time is up. */
-function testTargets(
-  name: string,
-  targets: readonly FuzzTarget[],
-  maxCases: number,
-  timeShare: number,
-): void {
-  describe(name, { concurrency: true }, () => {
-    let [endMs, lastProgressMs] = [0, 0]
-    let warmBytes: Promise<number> | undefined
-    before(() => {
-      lastProgressMs = performance.now()
-      endMs = Math.max(startMs + totalMs * timeShare, performance.now() + MIN_PHASE_MS)
-    })
-    for (const [i, target] of targets.entries())
-      test(target.name, NO_TIMEOUT, async (t) => {
-        const random = new Random(options.seed + i)
-        let cases = 0
-        // Every target gets its first turn, however slow the machine is.
-        do {
-          const end = Math.min(maxCases, cases + CASES_PER_TURN)
-          await oneAtATime(() => runCases(target, random, cases, end))
-          cases = end
-          // The callbacks that the cases have deferred must run. Otherwise they would count as a leak.
-          await setImmediate()
-          if (cases === WARMUP_TURNS * CASES_PER_TURN) await (warmBytes ??= heapBytesAfterGc())
-          if (performance.now() < lastProgressMs + PROGRESS_INTERVAL_MS) continue
-          lastProgressMs = performance.now()
-          print(`so far ${cases} cases each`)
-        } while (cases < maxCases && performance.now() < endMs)
-        t.diagnostic(`${cases} of ${maxCases} cases`)
-      })
-    after(async () => {
-      const grown = warmBytes === undefined ? 0 : (await heapBytesAfterGc()) - (await warmBytes)
-      assert.ok(grown <= MAX_HEAP_GROWTH_BYTES, `the heap grew by ${grown} bytes`)
-    })
-  })
-}
-
-const PACKET_TARGET = packetTarget()
 const PARSER_TARGETS: FuzzTarget[] = [
   ...parserTargets(),
   proxyHeaderTarget(),
@@ -157,50 +75,90 @@ const PARSER_TARGETS: FuzzTarget[] = [
   ...originTargets(),
 ]
 
-type Options = { minutes?: number; each?: number; datagrams: number; seed: number }
+type Options = { seed: number; cases?: number; seconds: number }
+type Trace = ((line: string) => void) | undefined
 
-const command = suiteCommand('fuzz', 'Fuzz every parser, the UDP packet handler and a real tracker process.')
-  .option(
-    '--minutes <n>',
-    `Time limit (default: 5, or ${MAX_MINUTES} with --each).`,
-    numberRangeParser(0.01, MAX_MINUTES),
-  )
-  .option(
-    '--each <n>',
-    `Cases per parser (default: ${CASES_PER_MINUTE} per minute).`,
-    integerArgumentParser(1),
-  )
-  .option(
-    '--datagrams <n>',
-    'Maximum number of cases for the packet handler.',
-    integerArgumentParser(1),
-    10_000_000,
-  )
-  .addOption(seedOption())
+const MODES = {
+  parsers: ({ seed, cases = 5000 }, trace) => fuzzTargets(PARSER_TARGETS, seed, cases, trace),
+  leaks: ({ seed, cases = 50_000 }, trace) =>
+    fuzzTargets([PARSER_TARGETS[seed % PARSER_TARGETS.length]!], seed, cases, trace),
+  packets: ({ seed, cases = 1_000_000 }, trace) => fuzzTargets([packetTarget()], seed, cases, trace),
+  socket: fuzzProcess,
+} satisfies Record<string, (options: Options, trace: Trace) => Promise<Outcome>>
 
-const { folder, options } = await enterSuite<Options>(command)
-Error.stackTraceLimit = MAX_STACK_FRAMES
-const minutes = options.minutes ?? (options.each === undefined ? 5 : MAX_MINUTES)
-const [startMs, totalMs] = [performance.now(), minutes * 60_000]
-const oneAtATime = limitConcurrency(1)
+async function fuzzTargets(
+  targets: readonly FuzzTarget[],
+  seed: number,
+  cases: number,
+  trace: Trace,
+): Promise<Outcome> {
+  const seeds = new Random(seed)
+  for (const target of targets) {
+    trace?.(target.name)
+    const failure = await fuzzTarget(target, seeds.fork(), cases)
+    if (failure !== null) return failure
+  }
+  return { violation: null, counts: { targets: targets.length, cases: targets.length * cases } }
+}
 
-testTargets(
-  'parsers',
-  PARSER_TARGETS,
-  options.each ?? Math.ceil(minutes * CASES_PER_MINUTE),
-  PARSER_TIME_SHARE,
-)
-testTargets('handlers', [PACKET_TARGET], options.datagrams, PACKET_SHARE)
+async function fuzzTarget(target: FuzzTarget, random: Random, cases: number): Promise<Outcome | null> {
+  let warmBytes: number | undefined
+  for (let i = 1; i <= cases; i++) {
+    try {
+      const result = target.run(random)
+      if (result !== undefined) await result
+    } catch (error) {
+      const { name, last } = target
+      const input = typeof last === 'string' ? JSON.stringify(last) : Buffer.from(last).toString('hex')
+      return { violation: `${name}, case ${i}: ${error}`, details: [inspect(error), `input: ${input}`] }
+    }
+    // The callbacks that the cases have deferred must run. Otherwise they would count as a leak.
+    if (i % CASES_PER_TURN === 0 || i === cases) await setImmediate()
+    if (i === WARMUP_CASES) warmBytes = heapBytesAfterGc()
+  }
+  const grownBytes = warmBytes === undefined ? 0 : heapBytesAfterGc() - warmBytes
+  if (grownBytes <= MAX_HEAP_GROWTH_BYTES) return null
+  return { violation: `${target.name}: the heap grew by ${grownBytes} bytes` }
+}
 
-test('socket', NO_TIMEOUT, async (t) => {
+function heapBytesAfterGc(): number {
+  runInNewContext('gc()')
+  return process.memoryUsage().heapUsed
+}
+
+async function fuzzProcess({ seed, seconds }: Options, trace: Trace): Promise<Outcome> {
+  exitOnSignals()
+  using folder = mkdtempDisposableSync(join(tmpdir(), 'skep-fuzz-'))
   const [udp, http] = (await freePorts(2)) as [number, number]
-  const socketMs = Math.max(MIN_PHASE_MS, totalMs * (1 - PACKET_SHARE))
   const { sent, seen, faults } = await fuzzSocket(
-    folder,
+    folder.path,
     { udp, http },
-    new Random(options.seed + 1000),
-    socketMs,
+    new Random(seed),
+    seconds * 1000,
   )
-  for (const line of [`${sent} datagrams to a real process`, ...seen]) t.diagnostic(line)
-  assertNoFaults(faults)
+  for (const line of seen) trace?.(line)
+  return { violation: faults.join('\n') || null, counts: { datagrams: sent } }
+}
+
+setFlagsFromString('--expose-gc')
+// Silence the warnings that parsers emit for malformed input.
+process.removeAllListeners('warning')
+Error.stackTraceLimit = MAX_STACK_FRAMES
+
+await runSimulator<Options & { mode: keyof typeof MODES }>({
+  command: simulatorCommand('fuzz', 'Fuzz the parsers, the UDP packet handler or a real tracker process.')
+    .addOption(
+      new Flag(
+        '--mode <mode>',
+        'parsers: every parser. leaks: one parser, which the seed chooses, for long enough to check the heap. ' +
+          'packets: the UDP packet handler. socket: a real process, whose timing varies between runs.',
+      )
+        .choices(Object.keys(MODES))
+        .default('parsers'),
+    )
+    .option('--cases <n>', 'Cases per target (default: depends on the mode).', integerArgumentParser(1))
+    .option('--seconds <n>', 'Duration of the socket mode.', integerArgumentParser(1), 5),
+  run: (options, trace) => MODES[options.mode](options, trace),
+  // The targets keep their state and their pools of inputs.
+  needsFreshProcess: true,
 })

@@ -5,6 +5,7 @@
 
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
+import type { Outcome } from '@skep/testing/sim/simulator.ts'
 import {
   decodeUdpResponse,
   EVENT_COMPLETED,
@@ -22,13 +23,13 @@ import {
   makeTransactionId,
   type SimulatedClient,
 } from '../workload.ts'
-import { healAndAwaitRecovery, runUntil, sharedRaftCoreWithRandom } from './run.ts'
+import { healAndAwaitRecovery, type RunOptions, runUntil, sharedRaftCoreWithRandom } from './run.ts'
 
 /** The IPv4 address of the 500 legitimate peers, as a 32-bit word. */
 const SHARED_ADDRESS = 0x01010132
 
 /** For each kind of flood, a function that returns the n-th announce's IPv4 source as a 32-bit word. */
-export const FLOOD_ADDRESS_GENERATORS = {
+const FLOOD_ADDRESS_GENERATORS = {
   'one address': () => 0x01010128,
   'the address of the 500 legitimate peers': () => SHARED_ADDRESS,
   'one network': (n: number) => 0x00010129 | ((1 + (n % 254)) << 24),
@@ -158,18 +159,14 @@ function repeatEvery(clock: VirtualClock, ms: number, turn: (n: number) => void)
   }
 }
 
-export type FloodOutcome = {
-  /** The first violated invariant, or null. */
-  readonly firstViolation: string | null
-  readonly legitimatePeerStats: { readonly requestCount: number; readonly responseCount: number }
-  /** Number of flood announces that got a response, and how many of those were not stored. */
-  readonly floodStats: { readonly responseCount: number; readonly rateLimitedCount: number }
-}
-
-export async function simulateFlood(
-  seed: number,
-  source: keyof typeof FLOOD_ADDRESS_GENERATORS,
-): Promise<FloodOutcome> {
+/** Runs one flood. Consecutive seeds take the kinds of flood in turn. */
+export async function simulateFlood({
+  seed,
+  injectedBug,
+  printTraceLine,
+}: Pick<RunOptions, 'seed' | 'injectedBug' | 'printTraceLine'>): Promise<Outcome> {
+  const floods = Object.entries(FLOOD_ADDRESS_GENERATORS)
+  const [source, addressOf] = floods[seed % floods.length]!
   const random = new Random(seed)
   const cluster = new Cluster({
     seed: random.nextUint32(),
@@ -182,8 +179,8 @@ export async function simulateFlood(
     performsRollingUpgrade: false,
     preferHighest: false,
     batchDelayMs: 50,
-    injectedBug: null,
-    printTraceLine: null,
+    injectedBug,
+    printTraceLine,
     snapshotLogBytes: 64 * 1024,
     diskLatency: { syncMs: 1, syncJitterMs: 0.1 },
     maxClockDriftFraction: 0.005,
@@ -226,7 +223,7 @@ export async function simulateFlood(
     }),
     repeatEvery(clock, 1000 / FLOOD_ANNOUNCES_PER_SECOND, (n) => {
       const of = {
-        address: FLOOD_ADDRESS_GENERATORS[source](n),
+        address: addressOf(n),
         port: 1000 + (n % 60_000),
         peerId: random.bytes(20),
       }
@@ -239,12 +236,14 @@ export async function simulateFlood(
   for (const end of ends) end()
   if (checkers.firstViolation === null) await healAndAwaitRecovery(cluster)
   cluster.destroyRaftGroups()
+  const unanswered = neighbors.requestCount - neighbors.responseCount
+  if (unanswered > 0) checkers.recordViolation(`${unanswered} legitimate announces got no response`)
+  const limited = checkers.rateLimitedAnnounceCount
+  if (limited <= flooding.responseCount / 4)
+    checkers.recordViolation(`only ${limited} of ${flooding.responseCount} announces were rate-limited`)
   return {
-    firstViolation: checkers.firstViolation,
-    legitimatePeerStats: { requestCount: neighbors.requestCount, responseCount: neighbors.responseCount },
-    floodStats: {
-      responseCount: flooding.responseCount,
-      rateLimitedCount: checkers.rateLimitedAnnounceCount,
-    },
+    violation: checkers.firstViolation,
+    details: [`a flood from ${source}`],
+    counts: { 'responses to the flood': flooding.responseCount, 'rate-limited': limited },
   }
 }

@@ -1,78 +1,119 @@
-// The simulator's entry point. Runs seeds and prints the totals, with details and replay commands for
-// failures. Seeds start at 1, or with `--hours` at a number derived from the current time.
+// Entry point of `npm run sim -- tracker`.
 
-import { runSimulationsInParallel } from './jobs.ts'
-import {
-  describeFailure,
-  parseSimulatorArguments,
-  RunTotals,
-  runOptionsForSeed,
-  type SimOptions,
-  USAGE,
-} from './options.ts'
+import { Flag, InvalidArgumentError, integerArgumentParser } from '@skep/runtime/command.ts'
+import { nameListParser } from '@skep/testing/harness/suite.ts'
+import { type Outcome, runSimulator, simulatorCommand } from '@skep/testing/sim/simulator.ts'
+import type { EventKind } from '../env/trace.ts'
+import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from '../host.ts'
+import { FAULT_KINDS, type Fault } from './faults.ts'
+import { simulateFlood } from './floods.ts'
+import { type RunMode, runSimulation, type SimulationResult } from './run.ts'
 
-/** Number of failures shown in full. Later ones show only the seed and the violation. */
-const MAX_FAILURES_SHOWN_IN_FULL = 3
-/** Interval between progress reports. On a terminal, each overwrites the previous one. */
-const PROGRESS_REPORT_INTERVAL_MS = process.stdout.isTTY ? 500 : 30_000
-
-function printLine(text: string): void {
-  process.stdout.write(`${text}\n`)
+const MODE_DESCRIPTIONS: Record<RunMode | 'floods', string> = {
+  safety: 'random faults',
+  liveness: 'faults of a minority last, and joins at the majority must succeed',
+  intermittent: 'those faults come and go, and elections must stay rare',
+  sequences: 'faults overlap, move between members and follow faults of all members',
+  floods: 'three members limit a flood of announces, and must store all other clients',
 }
 
-async function runSeedsAndPrintSummary(o: SimOptions): Promise<number> {
-  const totals = new RunTotals()
-  const began = performance.now()
-  const seconds = (): number => (performance.now() - began) / 1000
-  const line = (): string =>
-    `${totals.formatProgress(seconds())}${o.soakHours > 0 ? '' : ` of ${o.seedCount}`}`
-  let started = 0
-  let stopped = false
-  let lastProgressMs = began
-  process.once('SIGINT', () => {
-    stopped = true
-  })
-  const clear = (): void => void (process.stdout.isTTY && process.stdout.write('\r\x1b[K'))
-  const progress = (): void => {
-    if (performance.now() < lastProgressMs + PROGRESS_REPORT_INTERVAL_MS) return
-    lastProgressMs = performance.now()
-    if (process.stdout.isTTY) process.stdout.write(`\r\x1b[K${line()}`)
-    else printLine(line())
-  }
-  await runSimulationsInParallel(o.workerCount, {
-    nextRunOptions: () => {
-      const more = o.soakHours > 0 ? seconds() < o.soakHours * 3600 : started < o.seedCount
-      if (stopped || !more) return null
-      return {
-        ...runOptionsForSeed(o, o.firstSeed + started++),
-        printTraceLine: o.printsEveryEvent ? printLine : null,
-      }
+/** Number of trace lines shown for a failure. */
+const TRACE_LINES_PER_FAILURE = 120
+
+/** The events that a run reports the number of. */
+const LABELS_BY_EVENT: Partial<Record<EventKind, string>> = {
+  elected: 'elections',
+  restored: 'starts',
+  crash: 'crashes',
+  stopped: 'clean stops',
+  lostDisk: 'lost disks',
+  diskRolledBack: 'disk rollbacks',
+  copyStarted: 'duplicated members',
+  refused: 'rejected copies',
+  exit: 'exits after disk failures',
+  snapshot: 'snapshots',
+  installed: 'installed snapshots',
+  members: 'observed membership changes',
+  raise: 'cluster version upgrades',
+  grow: 'proposed growths',
+  imported: 'passkey imports',
+  broken: 'broken connections',
+  lost: 'lost messages',
+}
+
+type Options = {
+  mode: keyof typeof MODE_DESCRIPTIONS
+  members?: '3' | '5'
+  ticks: number
+  canary?: InjectedBug
+  faults?: Fault[]
+}
+
+function formatHelpSection(title: string, descriptions: Record<string, string>): string {
+  const lines = Object.entries(descriptions).map(([name, text]) => `  ${name.padEnd(25)}${text}`)
+  return `\n${title}:\n${lines.join('\n')}`
+}
+
+function parseCanary(name: string): string {
+  if (Object.hasOwn(INJECTED_BUG_DESCRIPTIONS, name)) return name
+  throw new InvalidArgumentError('See --help for the canaries')
+}
+
+function outcomeOf(result: SimulationResult): Outcome {
+  const { firstViolation: violation, eventCountsByKind } = result
+  const eventCounts = Object.entries(LABELS_BY_EVENT).map(([kind, label]) => [
+    label,
+    eventCountsByKind.get(kind as EventKind) ?? 0,
+  ])
+  return {
+    violation,
+    details: [
+      'the last events of each member:',
+      ...result.trace.slice(-TRACE_LINES_PER_FAILURE),
+      result.faultPlanDescription,
+    ],
+    counts: {
+      'simulated seconds': Math.round(result.simulatedMs / 1000),
+      faults: result.faultCount,
+      changes: result.committedChangeCount,
+      responses: result.responseCount,
+      ...Object.fromEntries(eventCounts),
     },
-    onRunFinished: (run, outcome) => {
-      totals.add(run, outcome)
-      progress()
-      if (outcome.firstViolation === null) return
-      clear()
-      if (totals.failedRuns.length <= MAX_FAILURES_SHOWN_IN_FULL) printLine(describeFailure(run, outcome))
-      else printLine(`FAILED  seed ${run.seed}: ${outcome.firstViolation.split('\n')[0]}`)
+    maxima: {
+      'slowest recovery in ms': Math.round(result.recoveryMs),
+      'longest gap between joins in ms': Math.round(result.longestJoinGapMs),
     },
-  })
-  clear()
-  for (const text of totals.formatSummary(o, seconds())) printLine(text)
-  return totals.failedRuns.length === 0 ? 0 : 1
-}
-
-async function main(): Promise<number> {
-  let options: SimOptions | null
-  try {
-    options = parseSimulatorArguments(process.argv.slice(2), Date.now() / 1000)
-  } catch (error) {
-    process.stderr.write(`${(error as Error).message}\nRun \`npm run sim -- tracker --help\` for usage.\n`)
-    return 2
   }
-  if (options !== null) return runSeedsAndPrintSummary(options)
-  process.stdout.write(USAGE)
-  return 0
 }
 
-if (import.meta.main) process.exitCode = await main()
+await runSimulator<Options>({
+  command: simulatorCommand('tracker', 'Run a tracker cluster in a deterministic simulation with faults.')
+    .addOption(
+      new Flag('--mode <mode>', 'Kind of run.').choices(Object.keys(MODE_DESCRIPTIONS)).default('safety'),
+    )
+    .addOption(
+      new Flag('--members <n>', 'Cluster size. The default is 5 for every third seed.').choices(['3', '5']),
+    )
+    .option(
+      '--ticks <n>',
+      'Duration of the faults in ticks of 100 ms, in the safety and intermittent modes. The latter uses at least 800.',
+      integerArgumentParser(1),
+      100,
+    )
+    .option(
+      '--faults <a,b>',
+      `The only faults of the safety mode: ${FAULT_KINDS.join(', ')}.`,
+      nameListParser(FAULT_KINDS),
+    )
+    .option('--canary <name>', 'Planted bug, which the checks must detect.', parseCanary)
+    .addHelpText('after', formatHelpSection('Modes', MODE_DESCRIPTIONS))
+    .addHelpText('after', formatHelpSection('Canaries', INJECTED_BUG_DESCRIPTIONS)),
+  async run({ seed, mode, members, ticks, canary, faults }, trace) {
+    const options = { seed, injectedBug: canary ?? null, printTraceLine: trace ?? null }
+    if (mode === 'floods') return simulateFlood(options)
+    const memberCount = Number(members ?? (seed % 3 === 0 ? 5 : 3))
+    return outcomeOf(
+      await runSimulation({ ...options, mode, memberCount, faultPeriodTicks: ticks, faults: faults ?? null }),
+    )
+  },
+})

@@ -16,15 +16,11 @@ export const HYBRID_STEPS = stepsOf('import hybrids', 'hybrid pairs')
 export const CONFIG_STEPS = stepsOf('credentials', 'hybrids', 'config')
 const VICTIMS = ['source', 'target', 'coordinator'] as const
 const FAULTS = ['kill', 'partition'] as const
-/** Every combination of a step, a victim and a fault. */
-export const FAULT_POINTS = MIGRATION_STEPS.flatMap((step) =>
-  VICTIMS.flatMap((victim) => FAULTS.map((fault) => `${fault} ${victim} ${step}`)),
-)
 
 export type RunResult = {
   /** The violated invariant, or null. */
   readonly violation: string | null
-  /** The entries of FAULT_POINTS that struck. */
+  /** The faults that struck, each with its victim and step. */
   readonly faults: readonly string[]
   readonly migrations: number
   readonly announces: number

@@ -1,0 +1,28 @@
+// What `npm run search` runs: each mode of each simulator and fuzzer.
+
+/**
+ * The arguments of `npm run sim`, each with the number of seeds that a search without `--minutes` runs. Those
+ * with 0 are too long for every change, and take part only in a search with `--minutes` or `--seeds`.
+ */
+export const FIXED_SEED_COUNTS: Readonly<Record<string, number>> = {
+  'tracker --mode safety': 50,
+  'tracker --mode liveness': 10,
+  'tracker --mode intermittent': 4,
+  'tracker --mode intermittent --ticks 18000': 0,
+  'tracker --mode sequences': 3,
+  'tracker --mode floods': 1,
+  shards: 40,
+  'shards --compare': 30,
+  agent: 0,
+  'agent --agents 24 --pieces 400': 2,
+  session: 150,
+  dht: 3,
+  operator: 12,
+  'operator --crashes': 6,
+  'operator --torrents': 4,
+  'fuzz --mode parsers': 1,
+  'fuzz --mode leaks': 0,
+  'fuzz --mode packets': 1,
+  'fuzz --mode socket': 1,
+  'fuzz --mode socket --seconds 45': 0,
+}
