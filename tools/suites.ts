@@ -58,7 +58,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     session: ["One agent's torrents and their files", 'agent/sim/session/sim.ts'],
     dht: ["The agent's DHT during an outage", 'agent/sim/dht/sim.ts'],
     operator: ['The operator against a simulated Kubernetes', 'operator/sim/sim.ts'],
-    fuzz: ['All parsers and a real socket, with malformed input', 'testing/e2e/fuzz/main.ts'],
+    fuzz: ['All parsers and a real socket, with malformed input', 'testing/fuzz/main.ts'],
   },
   bench: {
     agent: ['Transfers, home connections and datasets, beside other clients', 'load/bench/agent/main.ts'],

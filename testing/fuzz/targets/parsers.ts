@@ -181,7 +181,7 @@ const EDGE_VALUES: readonly Encodable[] = [
  */
 export function metainfoTarget(): FuzzTarget {
   const good = ['v1', 'v2', 'hybrid'].map((name) =>
-    readFileSync(new URL(`../../../../lib/wire/testdata/metainfo/${name}.torrent`, import.meta.url)),
+    readFileSync(new URL(`../../../lib/wire/testdata/metainfo/${name}.torrent`, import.meta.url)),
   )
   const hash = (name: string, bytes: Uint8Array): Uint8Array => createHash(name).update(bytes).digest()
   return defineTarget('.torrent files', (random, keep) => {
