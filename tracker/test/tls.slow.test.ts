@@ -15,6 +15,8 @@ import { WebSocket } from 'ws'
 import { announcePath, createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from './fixtures/process.ts'
 
 const RENEWAL_COUNT = 50
+/** The replica checks its files once a second, so the later renewals are announced with SIGHUP. */
+const RENEWALS_WITHOUT_SIGNAL = 1
 const certificateAuthority = createCertificateAuthority('Test', 2)
 const caCertificatePem = certificateAuthority.pair.cert
 
@@ -95,9 +97,13 @@ test(`${RENEWAL_COUNT} certificate renewals under load cause no failed requests 
   const replace = async (): Promise<void> => {
     for (let n = 1; n <= RENEWAL_COUNT; n++) {
       installNumberedCertificate(path, n)
+      if (n > RENEWALS_WITHOUT_SIGNAL) replica.child.kill('SIGHUP')
       let name: string
       do name = await servedName()
       while (name !== `n${n}`)
+      // Each kind of client must send requests under each certificate.
+      const before = Object.values(done)
+      while (Object.values(done).some((count, i) => count === before[i])) await servedName()
     }
     stopped = true
   }
