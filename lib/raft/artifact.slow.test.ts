@@ -5,19 +5,21 @@ import { execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
+import { WASI } from 'node:wasi'
 import { readWasmBytes } from './artifact.ts'
+import { webAssembly } from './webassembly.ts'
 
 const goModuleDir = fileURLToPath(new URL('./core/', import.meta.url))
 const requiredGoVersion = `go${/^go (\S+)$/m.exec(readFileSync(join(goModuleDir, 'go.mod'), 'utf8'))![1]}`
 
-function runGo(args: string[]): string {
+function runGo(args: string[], env: NodeJS.ProcessEnv = {}): string {
   return execFileSync('go', args, {
     cwd: goModuleDir,
     encoding: 'utf8',
     stdio: 'pipe',
-    env: { ...process.env, GOTOOLCHAIN: requiredGoVersion },
+    env: { ...process.env, ...env, GOTOOLCHAIN: requiredGoVersion },
   })
 }
 
@@ -33,22 +35,31 @@ function skipReason(): string | false {
 
 const skip = skipReason()
 
-test('the committed WebAssembly module matches a fresh build', { skip }, () => {
-  const out = mkdtempSync(join(tmpdir(), 'core-'))
-  try {
-    const file = join(out, 'raft.wasm')
-    execFileSync(join(goModuleDir, 'build.sh'), [file], { stdio: 'pipe' })
-    const built = readFileSync(file)
-    const committed = readWasmBytes()
-    assert.ok(
-      built.equals(committed),
-      `${built.length} bytes built, ${committed.length} committed: run core/build.sh`,
-    )
-  } finally {
-    rmSync(out, { recursive: true })
-  }
+function createTempFilePath(t: TestContext): string {
+  const folder = mkdtempSync(join(tmpdir(), 'core-'))
+  t.after(() => rmSync(folder, { recursive: true }))
+  return join(folder, 'core.wasm')
+}
+
+test('the committed WebAssembly module matches a fresh build', { skip }, (t) => {
+  const file = createTempFilePath(t)
+  execFileSync(join(goModuleDir, 'build.sh'), [file], { stdio: 'pipe' })
+  const built = readFileSync(file)
+  const committed = readWasmBytes()
+  assert.ok(
+    built.equals(committed),
+    `${built.length} bytes built, ${committed.length} committed: run core/build.sh`,
+  )
 })
 
-test('the Go tests of the core pass', { skip }, () => {
-  assert.match(runGo(['test', './...']), /^ok/)
+test('the Go tests of the core pass', { skip }, async (t) => {
+  const file = createTempFilePath(t)
+  // With the target and the flags of build.sh, Go reuses the packages that it has just compiled.
+  runGo(['test', '-c', '-trimpath', '-o', file], { GOOS: 'wasip1', GOARCH: 'wasm' })
+  const wasi = new WASI({ version: 'preview1', args: [file], stdout: process.stderr.fd })
+  const instance = new webAssembly.Instance(await webAssembly.compile(readFileSync(file)), {
+    wasi_snapshot_preview1: wasi.wasiImport,
+    skep: { read_entries: () => assert.fail('the Go tests must replace askHost') },
+  })
+  assert.equal(wasi.start(instance), 0, 'a Go test has failed; see the output')
 })
