@@ -8,6 +8,7 @@ import { test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Role } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
+import { FOLLOWER_CHANGES } from './follower-changes.ts'
 
 function portsIn(response: string): number[] {
   return Array.from(response.matchAll(/4:porti(\d+)e/g), ([, port]) => Number(port)).sort((a, b) => a - b)
@@ -107,7 +108,11 @@ const GUARANTEES = {
   },
 }
 
-testOnOneAndThreeShards('the guarantees', { replicas: 3, flags: ['--trusted-proxies=127.0.0.1'] }, GUARANTEES)
+testOnOneAndThreeShards(
+  'the guarantees',
+  { replicas: 3, flags: ['--trusted-proxies=127.0.0.1'] },
+  { ...FOLLOWER_CHANGES, ...GUARANTEES },
+)
 
 test('each documented guarantee has a case', () => {
   const page = readFileSync(join(import.meta.dirname, '../../docs/concepts/consistency.md'), 'utf8')

@@ -4,6 +4,7 @@
 import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { httpGet } from './fixtures/process.ts'
 import { type TestDeployment, testOnOneAndThreeShards, WAIT_MS } from './fixtures/shard-counts.ts'
@@ -21,9 +22,12 @@ function scrape({ firstReplica }: TestDeployment, infoHash: string): Promise<num
   })
 }
 
-async function feedOf(d: TestDeployment, name: string) {
-  const lines = (await d.succeeds('passkeys feed --json')).split('\n').filter((line) => line !== '')
-  return lines.map((line) => JSON.parse(line)).filter((line) => line.name === name)
+/** Returns the lines of `skep ctl passkeys COMMAND` about the passkey with this name. */
+async function linesOf(d: TestDeployment, command: 'feed' | 'sessions', name: string, replica?: Replica) {
+  const lines = (await d.succeeds(`passkeys ${command} --json`, replica))
+    .split('\n')
+    .filter((line) => line !== '')
+  return lines.flatMap((line) => JSON.parse(line)).filter((line) => line.name === name)
 }
 
 testOnOneAndThreeShards(
@@ -73,7 +77,7 @@ testOnOneAndThreeShards(
       for (let i = 0; i < 20; i++)
         for (const event of ['completed', 'stopped'] as const) await d.announce({ ...common, event })
       assert.deepEqual(await scrape(d, infoHash), [0, 1, 0])
-      assert.equal((await feedOf(d, 'repeater')).filter(({ completed }) => completed).length, 1)
+      assert.equal((await linesOf(d, 'feed', 'repeater')).filter(({ completed }) => completed).length, 1)
     },
 
     async 'a client that announces with and without its key is credited once'(d) {
@@ -82,8 +86,44 @@ testOnOneAndThreeShards(
       for (const key of keys) await d.announce({ ...common, key, event: 'started' })
       for (const [i, key] of [...keys, ...keys].entries())
         await d.announce({ ...common, key, uploaded: 100 * (i + 1) })
-      const credited = (await feedOf(d, 'keyless')).map(({ uploadedBytes }) => uploadedBytes)
+      const credited = (await linesOf(d, 'feed', 'keyless')).map(({ uploadedBytes }) => uploadedBytes)
       assert.deepEqual(credited, [100, 100, 100, 100])
+    },
+
+    async 'sessions, names and times survive a restore and the removal of a shard'(d) {
+      await d.succeeds('settings set presence=on')
+      const passkey = 'imported-passkey'
+      await d.firstReplica.control('ImportPasskeys', { rows: [{ name: 'user7', passkey }] })
+      const torrents = await d.newTorrents()
+      for (const infoHash of torrents) {
+        await d.announce({ infoHash, passkey, event: 'started' })
+        await d.announce({ infoHash, passkey, uploaded: 5 })
+      }
+      const readSessions = async () =>
+        new Set((await linesOf(d, 'sessions', 'user7', d.firstReplica)).map(({ session }) => session))
+      const readTimes = async () =>
+        (await linesOf(d, 'feed', 'user7', d.firstReplica)).map(({ time }) => Date.parse(time)).sort()
+      const awaitSessions = (count: number) =>
+        until(`${count} sessions`, WAIT_MS, async () => (await readSessions()).size === count)
+      await until('all transfers', WAIT_MS, async () => (await readTimes()).length === d.shardCount)
+      const [sessions, times] = [await readSessions(), await readTimes()]
+      assert.ok(times.every((time) => time > performance.timeOrigin && time <= Date.now()))
+      await d.succeeds(`snapshot save ${d.folder}/backup.skep`)
+      for (const infoHash of torrents) await d.announce({ infoHash, passkey, uploaded: 5, event: 'stopped' })
+      await awaitSessions(0)
+      await d.succeeds(await d.restoreCommand(`${d.folder}/backup.skep`), await d.lastShard.waitForLeader())
+      if (d.shardCount > 1) await d.succeeds('shards remove 1 --wait')
+      await d.cluster.stopShard(1)
+      await awaitSessions(d.shardCount)
+      assert.deepEqual([await readSessions(), await readTimes()], [sessions, times])
+      const connection = [
+        `--http=127.0.0.1:${d.firstReplica.httpPort}`,
+        `--network-key-file=${d.lastShard.keyFile}`,
+      ]
+      assert.match(
+        JSON.stringify(await runSkep(['swarms', 'show', torrents.at(-2) ?? torrents[0]!, ...connection])),
+        /user user7/,
+      )
     },
 
     async 'a shard with other --peer-details gets no slots, and all replicas warn of it'(d) {
