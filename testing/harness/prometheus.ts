@@ -22,7 +22,9 @@ export async function firingAlerts(series: Series, minute: number): Promise<stri
     const query = { expr: 'count by (alertname) (ALERTS{alertstate="firing"})', eval_time: `${minute}m` }
     const input = Object.entries(series).map(([name, values]) => ({ series: name, values }))
     const tests = [{ interval: '1m', input_series: input, promql_expr_test: [query] }]
-    writeFileSync(join(folder, 'test.yaml'), JSON.stringify({ rule_files: ['alerts.yaml'], tests }))
+    // Each evaluation runs all rules. Five minutes is the longest interval at which the query finds an alert.
+    const file = { rule_files: ['alerts.yaml'], evaluation_interval: minute > 60 ? '5m' : '1m', tests }
+    writeFileSync(join(folder, 'test.yaml'), JSON.stringify(file))
     const { code, out, err } = await runProgram([promtool, 'test', 'rules', join(folder, 'test.yaml')])
     const names = [...`${out}${err}`.matchAll(/\{alertname="(\w+)"\}/g)].map(([, name]) => name!)
     if (code !== 0 && names.length === 0) throw new Error(`promtool ended with ${code}: ${out}${err}`)
