@@ -12,12 +12,14 @@ function listGeneratedFiles(folder: string): string[] {
 }
 
 test('regenerating the protobuf code produces the committed files', (t) => {
-  const version = runBuf('--version')
-  if (version.status !== 0) return t.skip(`buf: npx cannot run it: ${version.error ?? version.stderr}`)
   const output = mkdtempSync(join(tmpdir(), 'skep-proto-'))
   t.after(() => rmSync(output, { recursive: true }))
   const { status, stderr } = runBuf(...bufGenerateArgs(output))
-  assert.equal(status, 0, stderr)
+  if (status !== 0) {
+    const version = runBuf('--version')
+    if (version.status !== 0) return t.skip(`buf: npx cannot run it: ${version.error ?? version.stderr}`)
+    assert.fail(stderr)
+  }
   assert.deepEqual(listGeneratedFiles(output), listGeneratedFiles(PROTO_DIR))
   for (const file of listGeneratedFiles(output))
     assert.ok(
