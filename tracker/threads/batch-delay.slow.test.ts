@@ -52,29 +52,29 @@ function simulate(load: Load, delayMs = DEFAULT_DELAY_MS, seed = 1, durationMs =
   const commits = createStage(delayMs)
   const returningAtMs = new Array<number>(waitingClients).fill(load.waitingFromMs ?? 0)
   if (load.loneJoinAtStart) polls.queue.push({ sentMs: 0, isChange: true, waits: false })
-  const latenciesMs: number[] = []
+  let maxLatencyMs = 0
   let commit = { announces: [] as Announce[], endsAtMs: 0 }
   let untilArrival = random.exponential(1)
   let waitingClientResponses = 0
+  const respond = ({ sentMs, waits }: Announce, nowMs: number): void => {
+    maxLatencyMs = Math.max(maxLatencyMs, nowMs - sentMs)
+    if (!waits) return
+    waitingClientResponses++
+    returningAtMs.push(nowMs + roundTripMs)
+  }
   for (let nowMs = 0; nowMs < durationMs; nowMs += STEP_MS) {
-    const respond = ({ sentMs, waits }: Announce): void => {
-      latenciesMs.push(nowMs - sentMs)
-      if (!waits) return
-      waitingClientResponses++
-      returningAtMs.push(nowMs + roundTripMs)
-    }
     untilArrival -= (rateAt(nowMs) * STEP_MS) / 1000
     while (untilArrival < 0) {
       polls.queue.push({ sentMs: nowMs, isChange: random.chance(changeShare), waits: false })
       untilArrival += random.exponential(1)
     }
-    for (; returningAtMs[0]! <= nowMs; returningAtMs.shift())
+    for (; returningAtMs.length > 0 && returningAtMs[0]! <= nowMs; returningAtMs.shift())
       polls.queue.push({ sentMs: nowMs, isChange: true, waits: true })
     for (const announce of polls.takeIfDue(nowMs, commits.remeasuresUntilMs()))
       if (announce.isChange) commits.queue.push(announce)
-      else respond(announce)
+      else respond(announce, nowMs)
     if (nowMs < commit.endsAtMs) continue
-    commit.announces.forEach(respond)
+    for (const announce of commit.announces) respond(announce, nowMs)
     const announces = commits.takeIfDue(nowMs)
     commit = { announces, endsAtMs: announces.length > 0 ? nowMs + COMMIT_MS : 0 }
   }
@@ -84,7 +84,7 @@ function simulate(load: Load, delayMs = DEFAULT_DELAY_MS, seed = 1, durationMs =
     commitRate: perSecond(commits.sizes.length),
     waitingClientRate: perSecond(waitingClientResponses),
     pollSizes: polls.sizes,
-    maxLatencyMs: latenciesMs.reduce((a, b) => Math.max(a, b), 0),
+    maxLatencyMs,
   }
 }
 
