@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { cp, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import { Store } from '../swarm/table/store.ts'
@@ -90,7 +91,11 @@ test('the log is compacted under load, and an idle leader advances the replicate
     assert.ok(status.snapshotsTaken > 0)
     assert.ok(status.logBytes < 128 * 1024, `${status.logBytes}`)
     const { clusterTimeMs } = status
-    while ((await handle.status()).clusterTimeMs === clusterTimeMs);
+    await until(
+      'the clock advances',
+      60_000,
+      async () => (await handle.status()).clusterTimeMs !== clusterTimeMs,
+    )
     await handle.stop({ purge: false })
     ;({ handle, frontEnd } = await startTestReplica(dir))
     for (let i = 0; i < 60; i++) assert.equal(countSeeders(handle, i), 100)

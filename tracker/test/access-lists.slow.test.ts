@@ -15,8 +15,10 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { freePort } from '@skep/testing/harness/ports.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import {
   announcePath,
   createTempDir,
@@ -28,6 +30,8 @@ import {
   startServingTracker,
 } from './fixtures/process.ts'
 
+const WAIT_MS = 60_000
+const POLL_INTERVAL_MS = 500
 const POSIX_ONLY = process.platform === 'win32' ? { skip: 'posix: Windows has no FIFOs' } : {}
 const NEEDS_FUSE =
   process.getuid?.() === 0 && existsSync('/dev/fuse') && existsSync('/bin/mount')
@@ -48,7 +52,7 @@ test('a deny list applies from the very first response', async (t) => {
   const { waitForLog, text } = spawnSkep(t, args)
   const serving = waitForLog(/^serving$/).then(() => true)
   for (let done = false; !done; ) {
-    done = await Promise.race([serving, new Promise<false>((resolve) => setImmediate(() => resolve(false)))])
+    done = await Promise.race([serving, sleep(1, false)])
     const { text: body } = await httpGet(port, announcePath(7001)).catch(() => ({ text: '' }))
     assert.doesNotMatch(body, /8:complete/, text())
     if (done) assert.match(body, /failure reason/)
@@ -100,71 +104,78 @@ test(
   },
 )
 
-test(
-  'the tracker keeps serving and stops cleanly when the file system of a list hangs',
-  NEEDS_FUSE,
-  async (t) => {
-    const dataDir = createTempDir(t)
-    const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
-    writeFileSync(good, `${INFO_HASH_HEX}\n`)
-    symlinkSync(good, link)
-    const tracker = await startServingTracker(t, dataDir, `--deny-list=${link}`)
-    const mount = mountHangingFileSystem(t)
-    rmSync(link)
-    symlinkSync(join(mount, 'list'), link)
-    await tracker.waitForLog(/link: the file system did not respond within 10 s; keeping the current list/)
-    assert.match((await tracker.get(announcePath(7001))).text, /failure reason/)
-    tracker.child.kill('SIGTERM')
-    assert.equal((await tracker.ended).code, 0)
-    assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
-  },
-)
-
-test(
-  'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
-  NEEDS_FUSE,
-  async (t) => {
-    const dir = createTempDir(t)
-    const [link, pipe] = [join(dir, 'link'), join(dir, 'pipe')]
-    writeFileSync(join(dir, 'good'), `${'0123456789abcdef'.repeat(4)}\n`)
-    execFileSync('mkfifo', [pipe])
-    symlinkSync(join(dir, 'good'), link)
-    const tracker = await startServingTracker(t, join(dir, 'data'), `--network-key-file=${link}`)
-    const status = async (): Promise<string> => {
-      const where = [`--control-port=${tracker.control}`, `--network-key-file=${join(dir, 'good')}`]
-      return (await ctl('status', ...where)).text
-    }
-    for (const [target, pattern] of [
-      [pipe, /link: it is a named pipe.*The previous content stays active/],
-      [
-        join(mountHangingFileSystem(t), 'key'),
-        /link: the file system did not respond within 10 s.*The previous content stays active/,
-      ],
-    ] as const) {
+// Each of these tests waits for the limit of 10 s on reading a file.
+describe('a file system that hangs', { concurrency: true }, () => {
+  test(
+    'the tracker keeps serving and stops cleanly when the file system of a list hangs',
+    NEEDS_FUSE,
+    async (t) => {
+      const dataDir = createTempDir(t)
+      const [link, good] = [join(dataDir, 'link'), join(dataDir, 'good')]
+      writeFileSync(good, `${INFO_HASH_HEX}\n`)
+      symlinkSync(good, link)
+      const tracker = await startServingTracker(t, dataDir, `--deny-list=${link}`)
+      const mount = mountHangingFileSystem(t)
       rmSync(link)
-      symlinkSync(target, link)
-      while (!pattern.test(await status())) assert.equal((await tracker.get('/livez')).status, 200)
-    }
-    tracker.child.kill('SIGTERM')
-    assert.equal((await tracker.ended).code, 0)
-    assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
-  },
-)
+      symlinkSync(join(mount, 'list'), link)
+      await tracker.waitForLog(/link: the file system did not respond within 10 s; keeping the current list/)
+      assert.match((await tracker.get(announcePath(7001))).text, /failure reason/)
+      tracker.child.kill('SIGTERM')
+      assert.equal((await tracker.ended).code, 0)
+      assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
+    },
+  )
 
-test(
-  'if reading the network key file hangs at startup, the tracker exits with the code for a temporary failure',
-  NEEDS_FUSE,
-  async (t) => {
-    const [dir, mount] = [createTempDir(t), mountHangingFileSystem(t)]
-    const key = `--network-key-file=${mount}/key`
-    const tracker = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dir}/data`, key])
-    const ctl = spawnSkep(t, ['ctl', 'status', key])
-    assert.equal((await tracker.ended).code, 75, tracker.text())
-    assert.match(tracker.text(), /network key .*key: the file system did not respond within 10 s/)
-    assert.equal((await ctl.ended).code, 1)
-    assert.match(ctl.text(), /network key .*key: the file system did not respond within 10 s/)
-  },
-)
+  test(
+    'the network key stays valid and shutdown does not block when its file becomes a pipe or hangs',
+    NEEDS_FUSE,
+    async (t) => {
+      const dir = createTempDir(t)
+      const [link, pipe] = [join(dir, 'link'), join(dir, 'pipe')]
+      writeFileSync(join(dir, 'good'), `${'0123456789abcdef'.repeat(4)}\n`)
+      execFileSync('mkfifo', [pipe])
+      symlinkSync(join(dir, 'good'), link)
+      const tracker = await startServingTracker(t, join(dir, 'data'), `--network-key-file=${link}`)
+      const status = async (): Promise<string> => {
+        const where = [`--control-port=${tracker.control}`, `--network-key-file=${join(dir, 'good')}`]
+        return (await ctl('status', ...where)).text
+      }
+      for (const [target, pattern] of [
+        [pipe, /link: it is a named pipe.*The previous content stays active/],
+        [
+          join(mountHangingFileSystem(t), 'key'),
+          /link: the file system did not respond within 10 s.*The previous content stays active/,
+        ],
+      ] as const) {
+        rmSync(link)
+        symlinkSync(target, link)
+        const isReported = async (): Promise<boolean> => {
+          assert.equal((await tracker.get('/livez')).status, 200)
+          return pattern.test(await status())
+        }
+        await until(`the status has ${pattern}`, WAIT_MS, isReported, POLL_INTERVAL_MS)
+      }
+      tracker.child.kill('SIGTERM')
+      assert.equal((await tracker.ended).code, 0)
+      assert.match(tracker.text(), /"msg":"stopped"\}\n$/)
+    },
+  )
+
+  test(
+    'if reading the network key file hangs at startup, the tracker exits with the code for a temporary failure',
+    NEEDS_FUSE,
+    async (t) => {
+      const [dir, mount] = [createTempDir(t), mountHangingFileSystem(t)]
+      const key = `--network-key-file=${mount}/key`
+      const tracker = spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dir}/data`, key])
+      const ctl = spawnSkep(t, ['ctl', 'status', key])
+      assert.equal((await tracker.ended).code, 75, tracker.text())
+      assert.match(tracker.text(), /network key .*key: the file system did not respond within 10 s/)
+      assert.equal((await ctl.ended).code, 1)
+      assert.match(ctl.text(), /network key .*key: the file system did not respond within 10 s/)
+    },
+  )
+})
 
 /** Mounts a FUSE file system that never responds, and returns its path. */
 function mountHangingFileSystem(t: TestContext): string {

@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import {
   createTempDir,
@@ -46,7 +47,7 @@ async function assertCleanStopAtStage(
   stage: string,
 ): Promise<void> {
   const reached = STARTUP_STAGE_DETECTORS[stage]!
-  while (child.exitCode === null && !reached(child.pid!, dataDir)) await new Promise(setImmediate)
+  while (child.exitCode === null && !reached(child.pid!, dataDir)) await sleep(1)
   child.kill('SIGTERM')
   const { code, signal } = await ended
   assert.deepEqual([code, signal], [0, null], `${stage}: ${text()}`)
@@ -80,7 +81,7 @@ test('SIGHUP at any stage of startup does not stop skep tracker', LINUX_ONLY, as
     `--data-dir=${dataDir}`,
   ])
   for (const reached of Object.values(STARTUP_STAGE_DETECTORS)) {
-    while (child.exitCode === null && !reached(child.pid!, dataDir)) await new Promise(setImmediate)
+    while (child.exitCode === null && !reached(child.pid!, dataDir)) await sleep(1)
     child.kill('SIGHUP')
   }
   await waitForLog(/^serving$/)
@@ -94,7 +95,7 @@ test('SIGHUP stops skep start, because its terminal has closed', LINUX_ONLY, asy
   const args = ['start', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${createTempDir(t)}`]
   const { child, ended, text } = spawnSkep(t, args)
   const reached = STARTUP_STAGE_DETECTORS['signal handlers installed']!
-  while (child.exitCode === null && !reached(child.pid!, '')) await new Promise(setImmediate)
+  while (child.exitCode === null && !reached(child.pid!, '')) await sleep(1)
   child.kill('SIGHUP')
   assert.equal((await ended).code, 0, text())
   assert.match(text(), /stopped/)

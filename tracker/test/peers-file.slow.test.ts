@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { freePortSeries } from '@skep/testing/harness/ports.ts'
 import { networkKeyFingerprint } from '../admin/keys/network-key.ts'
 import {
@@ -51,13 +52,13 @@ function setUpReplicas(t: TestContext) {
     const where = [`--control-port=${control}`, `--network-key-file=${join(dir, key)}`]
     return JSON.parse((await ctl('status', '--json', ...where)).text) as CtlStatusJson
   }
-  /** Polls the status until `is` returns true. Each request takes time, so no delay is needed. */
+  /** Polls the status until `is` returns true. */
   const until = async (
     control: unknown,
     is: (status: CtlStatusJson) => boolean,
     key = 'right',
   ): Promise<CtlStatusJson> => {
-    for (;;) {
+    for (; ; await sleep(100)) {
       const now = await status(control, key)
       if (is(now)) return now
     }

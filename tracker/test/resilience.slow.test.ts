@@ -12,6 +12,8 @@ import { createInterface } from 'node:readline'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePort, freePortSeries } from '@skep/testing/harness/ports.ts'
+import { httpGet as tryHttpGet } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import {
   createTempDir,
   httpGet,
@@ -21,6 +23,7 @@ import {
   startServingTracker,
 } from './fixtures/process.ts'
 
+const WAIT_MS = 60_000
 const POSIX_ONLY =
   process.platform === 'win32' ? { skip: 'posix: Windows has neither FIFOs nor SIGUSR1' } : {}
 const NEEDS_DEV_FULL = existsSync('/dev/full') ? {} : { skip: 'linux: needs /dev/full' }
@@ -62,7 +65,7 @@ test(
     closeSync(out)
     const { http } = await reading
     change()
-    while ((await lostLogLineCount(http)) === 0);
+    await until('a line is lost', WAIT_MS, async () => (await lostLogLineCount(http)) !== 0)
     assert.equal((await httpGet(http, '/readyz')).status, 200)
     const lossReport = readLogPipeUntil(pipe, /log lines were dropped/)
     change()
@@ -86,8 +89,7 @@ test(
     ]
     const { child, ended } = spawnSkep(t, args, { stdio: ['ignore', full, full] })
     closeSync(full)
-    for (let status = 0; status !== 200; )
-      status = (await httpGet(port, '/readyz').catch(() => ({ status: 0 }))).status
+    await until('the tracker is ready', WAIT_MS, () => tryHttpGet(`http://127.0.0.1:${port}/readyz`))
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   },

@@ -8,6 +8,7 @@ import { type TestContext, test } from 'node:test'
 import { setTimeout as wait } from 'node:timers/promises'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { clusterClient } from '../admin/client/client.ts'
 import { openBackup } from '../replica-thread/backup-file.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
@@ -28,6 +29,7 @@ import {
   startServingTracker,
 } from './fixtures/process.ts'
 
+const WAIT_MS = 60_000
 const OTHER_INFO_HASH_HEX = 'f'.repeat(40)
 
 test('restoring into a running cluster previews the peers that would be lost and requires the cluster ID', async (t) => {
@@ -99,15 +101,17 @@ test('--restore-from initializes a new cluster, is ignored by an existing one, a
   const before = await startServingTracker(t, join(dir, 'from'), `--backup-dir=${join(dir, 'nowhere')}`)
   for (const port of [7001, 7002, 7003]) await before.get(announcePath(port))
   const here = [`--data-dir=${join(dir, 'from')}`, `--control-port=${before.control}`]
-  while (
-    !/^warning +backup to .* failed: the directory does not exist$/m.test((await ctl('status', ...here)).text)
-  );
+  await until('the backup fails', WAIT_MS, async () =>
+    /^warning +backup to .* failed: the directory does not exist$/m.test((await ctl('status', ...here)).text),
+  )
   before.child.kill('SIGTERM')
   await before.ended
   const from = await startServingTracker(t, join(dir, 'from'), `--backup-dir=${backups}`)
   while (globSync('*/r0-*Z.skep', { cwd: backups }).length === 0) await wait(20)
   const file = globSync(join(backups, '*/*.skep'))[0]!
-  while (!/^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text));
+  await until('the backup is counted', WAIT_MS, async () =>
+    /^skep_backup_bytes [1-9]/m.test((await from.get('/metrics')).text),
+  )
 
   const to = await startServingTracker(t, data, `--restore-from=${file}`)
   assert.match((await to.get(announcePath(7004))).text, /8:completei4e/)
@@ -199,9 +203,10 @@ async function setUpThreeReplicas(t: TestContext, ...flags: string[]) {
 
 type Replica = Awaited<ReturnType<Awaited<ReturnType<typeof setUpThreeReplicas>>['start']>>
 
-async function waitForLeader(replicas: readonly Replica[]): Promise<Replica> {
-  for (;;)
+function waitForLeader(replicas: readonly Replica[]): Promise<Replica> {
+  return until('a leader is elected', WAIT_MS, async () => {
     for (const replica of replicas) if ((await replica.client.status({})).raft?.role === 4) return replica
+  })
 }
 
 /** Returns the difference between a replica's table and the expected one. */
