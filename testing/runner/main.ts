@@ -113,7 +113,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     argv: [...files.slice(1), ...options.suiteArgs],
     ...(files.length > 1 && { execArgv: ['--test', '--test-isolation=none'] }),
     // The other files may start real trackers, which would inherit it.
-    ...((files.length > 1 || matchesGlob(files[0]!, 'tracker/sim/**')) && {
+    ...((files.length > 1 || matchesGlob(files[0]!, 'tracker/{sim,swarm}/**')) && {
       env: { ...process.env, ...MAP_LARGE_ALLOCATIONS },
     }),
     cwd: ROOT,
