@@ -3,6 +3,9 @@
 # A missing prerequisite fails its stage, unless testing/prerequisites.ts lists it as optional.
 export CI=true
 
+# Enough to keep two cores busy. With more, replicas would miss their deadlines.
+DEFAULT_JOBS=4
+
 stages=()
 declare -A default_command full_command is_concurrent
 
@@ -20,6 +23,7 @@ concurrent_stage() {
 usage() {
   echo "Usage: .ci/run [--full] [--list] [STAGE...]"
   echo "Runs all stages, or only the named ones. --full selects the long version of each stage."
+  echo "The whole default tier runs \$CI_JOBS stages at a time (default: $DEFAULT_JOBS)."
   echo "--list prints the stages as a JSON array instead, without install: a fresh clone runs that anyway."
   echo "Stages: ${stages[*]}" | fold -s -w 100
 }
@@ -104,7 +108,7 @@ main() {
   touch "$logs"/{errors,results,skipped}
   trap 'stop_jobs; rm -rf "$logs"' EXIT
 
-  if [[ $named -eq 0 && $tier == default ]]; then max_jobs=${CI_JOBS:-4}; fi
+  if [[ $named -eq 0 && $tier == default ]]; then max_jobs=${CI_JOBS:-$DEFAULT_JOBS}; fi
   run_stages "$max_jobs" "${selected[@]}"
 
   echo
