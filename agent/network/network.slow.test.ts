@@ -45,7 +45,7 @@ test('only agent/network opens sockets to other machines', () => {
     cwd: root,
     exclude: [
       'network/{bound-interface,dns,native-udp,network,pending-socket,socks,udp-port}.ts',
-      '**/{fixtures,sim,test}',
+      '**/{e2e,fixtures,sim,test}',
       '**/*.test.ts',
     ],
   })
