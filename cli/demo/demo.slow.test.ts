@@ -8,7 +8,7 @@ import { type Demo, startDemo } from '@skep/testing/harness/demo.ts'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
-import { until } from '@skep/testing/harness/wait.ts'
+import { COMMAND_POLL_INTERVAL_MS, until } from '@skep/testing/harness/wait.ts'
 
 const TIMEOUT_MS = 60_000
 const LAN_ADDRESS = '10.87.0.1'
@@ -44,18 +44,22 @@ test('the demo', async (t) => {
   const { token } = (await pairing.json()) as { token: string }
   const agent = (name: string, ...args: string[]) =>
     runSkep(['agent', ...args, `--data-dir=${demo.dataDir}/${name}`])
+  const waitUntilListed = (name: string, pattern: RegExp) =>
+    until(
+      `${pattern} at ${name}`,
+      TIMEOUT_MS,
+      async () => pattern.test(await agent(name, 'list', '--json')),
+      COMMAND_POLL_INTERVAL_MS,
+    )
 
   await t.test('moves its file to both other agents', async () => {
-    for (const name of ['bob', 'carol'])
-      await until(`data at ${name}`, TIMEOUT_MS, async () =>
-        /"downloadedBytes": ?[1-9]/.test(await agent(name, 'list', '--json')),
-      )
+    for (const name of ['bob', 'carol']) await waitUntilListed(name, /"downloadedBytes": ?[1-9]/)
   })
 
   await t.test('publishes its file again after the user has removed it', async () => {
     const [infoHash] = /\b[0-9a-f]{40}\b/.exec(await agent('alice', 'list', '--json'))!
     await agent('alice', 'remove', infoHash)
-    await until('the torrent', TIMEOUT_MS, async () => (await agent('alice', 'list')).includes('demo.bin'))
+    await waitUntilListed('alice', /demo\.bin/)
   })
 
   await t.test('listens only on loopback, also for multicast', async () => {

@@ -7,12 +7,15 @@ import { createServer } from 'node:net'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
+import { COMMAND_POLL_INTERVAL_MS, until } from '@skep/testing/harness/wait.ts'
 import {
   createTempDir,
   httpGet,
   LOCAL_FLAGS_WITH_JSON_LOGS,
   spawnSkep,
 } from '@skep/tracker/test/fixtures/process.ts'
+
+const TIMEOUT_MS = 120_000
 
 test('skep start runs an agent on a free port if the default is taken, and restarts a crashed agent with backoff', async (t) => {
   const dataDir = createTempDir(t)
@@ -92,17 +95,20 @@ for (const enabledLater of [false, true])
     const published = spawnSkep(t, ['agent', 'publish', join(files, 'a.txt'), agent])
     assert.equal((await published.ended).code, 0, published.text())
     const http = /http:\/\/127\.0\.0\.1:(\d+)\/announce/.exec(text())![1]
-    for (let peers = 0; peers === 0; ) peers = JSON.parse((await httpGet(http, '/stats')).text).peers
-    for (let top = ''; !/127\.0\.0\.1 +\d+ {2}attic/.test(top); ) {
-      const run = spawnSkep(t, ['ctl', 'top', '--once', `--data-dir=${dataDir}`, `--control-port=${control}`])
-      assert.equal((await run.ended).code, 0, run.text())
-      top = run.text()
-    }
-    for (let swarms = ''; !swarms.includes('a.txt'); ) {
-      const run = spawnSkep(t, ['swarms', 'list', `--data-dir=${dataDir}`, `--http=127.0.0.1:${http}`])
-      assert.equal((await run.ended).code, 0, run.text())
-      swarms = run.text()
-    }
+    await until('a peer', TIMEOUT_MS, async () => JSON.parse((await httpGet(http, '/stats')).text).peers > 0)
+    const waitUntilPrinted = (pattern: RegExp, ...args: string[]) =>
+      until(
+        String(pattern),
+        TIMEOUT_MS,
+        async () => {
+          const run = spawnSkep(t, [...args, `--data-dir=${dataDir}`])
+          assert.equal((await run.ended).code, 0, run.text())
+          return pattern.test(run.text())
+        },
+        COMMAND_POLL_INTERVAL_MS,
+      )
+    await waitUntilPrinted(/127\.0\.0\.1 +\d+ {2}attic/, 'ctl', 'top', '--once', `--control-port=${control}`)
+    await waitUntilPrinted(/a\.txt/, 'swarms', 'list', `--http=127.0.0.1:${http}`)
     child.kill('SIGTERM')
     assert.equal((await ended).code, 0)
   })

@@ -143,8 +143,9 @@ test('three replicas see the same peers, lose none when the leader is killed, an
     assert.equal(done.code, 0, done.text)
   }
   // The audit record is replicated separately, after the response.
-  while (!/audit \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text))
-    await new Promise(setImmediate)
+  await until('the audit record', RESPONSE_TIMEOUT_MS, async () =>
+    /audit \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text),
+  )
   assert.match((await ctl(rows[leaderIndex]!, 'remove', 'r9')).text, /r9/)
   assert.match(
     (await ctl(rows[leaderIndex]!, 'transfer', String(leaderIndex + 1))).text,
@@ -168,7 +169,9 @@ test('three replicas see the same peers, lose none when the leader is killed, an
   // they retry a lost one.
   const last = rows[(leaderIndex + 2) % 3]!
   process.kill(follower.pid, 'SIGKILL')
-  while (!/"STATE_WAITING"/.test((await ctl(last, 'status', '--json')).text)) await new Promise(setImmediate)
+  await until('the loss of the quorum', RESPONSE_TIMEOUT_MS, async () =>
+    /"STATE_WAITING"/.test((await ctl(last, 'status', '--json')).text),
+  )
   await connectUdpClient(t, last)
   assert.match((await ctl(last, 'status', '--json')).text, /"STATE_WAITING"/)
 

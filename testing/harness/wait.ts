@@ -3,6 +3,8 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 
 const POLL_INTERVAL_MS = 100
+/** For a poll that starts a process. */
+export const COMMAND_POLL_INTERVAL_MS = 1000
 
 export type Poll<T> = () => Promise<T | undefined | false> | T | undefined | false
 
