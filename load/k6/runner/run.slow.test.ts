@@ -9,10 +9,11 @@ import { createServer, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { freePorts } from '@skep/testing/harness/ports.ts'
 import { startTracker, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { forEachConcurrent } from '@skep/testing/harness/wait.ts'
 import { findK6, HOW_TO_GET_K6 } from '@skep/testing/tools/k6.ts'
 import { openTracker } from '../../generator/fixtures/reference-tracker.ts'
 import { bridgeAddress } from '../bridge/command.ts'
@@ -60,32 +61,20 @@ test('the steady, life, sessions and http scenarios pass against a real tracker 
   })
   t.after(() => tracker.program.stop())
   await waitForTrackerReady(tracker)
-  for (const [scenario, target, rate] of [
+  const runs = [
     ['steady', `udp://127.0.0.1:${udpPort}/announce`, 500],
     ['life', `udp://127.0.0.1:${udpPort}/announce`, 5],
     ['sessions', `udp://127.0.0.1:${udpPort}/announce`, 20],
     ['http', `http://127.0.0.1:${httpPort}/announce`, 20],
-  ] as const) {
+  ] as const
+  await forEachConcurrent(runs, runs.length, async ([scenario, target, rate]) => {
     const metrics = await passScenario(scenario, target, rate, folder)
     const requests = scenario === 'http' ? metrics.http_reqs : metrics.tracker_answered
     assert.ok(requests.count >= rate * 4, `${scenario} sent ${requests.count} requests`)
     assert.match(readFileSync(join(folder, `${scenario}.html`), 'utf8'), /<html/)
-    const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as { peers: number }
-    assert.equal(stats.peers, 0, `${scenario} leaves no peer behind`)
-  }
-})
-
-test('the http scenario keeps its rate while a tracker delays its responses', { skip }, async (t) => {
-  const delayed: ServerResponse[] = []
-  let requestCount = 0
-  const tracker = createServer((_, response) => {
-    delayed.push(response)
-    if (++requestCount >= 200) for (const each of delayed.splice(0)) each.end('d8:intervali60ee')
   })
-  await once(tracker.listen(0, '127.0.0.1'), 'listening')
-  t.after(() => tracker.close())
-  const target = `http://127.0.0.1:${(tracker.address() as AddressInfo).port}/announce`
-  await passScenario('http', target, 50, createTempFolder(t))
+  const stats = (await (await fetch(`http://127.0.0.1:${httpPort}/stats`)).json()) as { peers: number }
+  assert.equal(stats.peers, 0, 'the scenarios leave no peer behind')
 })
 
 /** Runs a scenario and returns k6's exit code and output. `meanwhile` is called after the first responses. */
@@ -94,7 +83,7 @@ async function runScenario(
   scenario: string,
   rate: number,
   meanwhile: (bridge: Bridge, closeTracker: () => Promise<void>) => Promise<void>,
-  host = '127.0.0.1',
+  { host = '127.0.0.1', seconds = 5 } = {},
 ): Promise<[number | null, string]> {
   const tracker = await openTracker('none', '127.0.0.1')
   t.after(() => tracker.close())
@@ -115,7 +104,7 @@ async function runScenario(
       ...process.env,
       BRIDGE: bridgeAddress(bridge.port, 'token'),
       TARGET: `udp://${host}:${tracker.port}`,
-      SECONDS: '5',
+      SECONDS: String(seconds),
       RATE: String(rate),
       P99: '60000',
     },
@@ -139,29 +128,48 @@ function failedThresholds(output: string): string {
   return /thresholds on metrics '([^']*)'/.exec(output)?.[1] ?? output
 }
 
-test('a target that cannot be resolved is reported as such, not as a missing bridge', { skip }, async (t) => {
-  // The label is too long for DNS, so the lookup fails without a query.
-  const [, output] = await runScenario(t, 'steady', 5, async () => {}, `${'x'.repeat(64)}.invalid`)
-  assert.match(output, /cannot test udp:.*cannot resolve x+\.invalid/)
-  assert.doesNotMatch(output, /no bridge/)
-})
+describe('with a fault', { concurrency: true }, () => {
+  test('the http scenario keeps its rate while a tracker delays its responses', { skip }, async (t) => {
+    const delayed: ServerResponse[] = []
+    let requestCount = 0
+    const tracker = createServer((_, response) => {
+      delayed.push(response)
+      if (++requestCount >= 200) for (const each of delayed.splice(0)) each.end('d8:intervali60ee')
+    })
+    await once(tracker.listen(0, '127.0.0.1'), 'listening')
+    t.after(() => tracker.close())
+    const target = `http://127.0.0.1:${(tracker.address() as AddressInfo).port}/announce`
+    await passScenario('http', target, 50, createTempFolder(t))
+  })
 
-test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
-  const [code, output] = await runScenario(t, 'life', 5, (_, close) => close())
-  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
-  assert.match(failedThresholds(output), /tracker_loss/)
-})
+  test('a target that cannot be resolved is reported as such, not as a missing bridge', {
+    skip,
+  }, async (t) => {
+    // The label is too long for DNS, so the lookup fails without a query.
+    const [, output] = await runScenario(t, 'steady', 5, async () => {}, {
+      host: `${'x'.repeat(64)}.invalid`,
+    })
+    assert.match(output, /cannot test udp:.*cannot resolve x+\.invalid/)
+    assert.doesNotMatch(output, /no bridge/)
+  })
 
-test('the run fails with tracker_bridge_errors when the bridge dies', { skip }, async (t) => {
-  const [code, output] = await runScenario(t, 'life', 5, (bridge) => bridge.close())
-  assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
-  assert.match(failedThresholds(output), /tracker_bridge_errors/)
+  test('the run fails with tracker_loss when the tracker dies', { skip }, async (t) => {
+    const [code, output] = await runScenario(t, 'life', 5, (_, close) => close())
+    assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
+    assert.match(failedThresholds(output), /tracker_loss/)
+  })
+
+  test('the run fails with tracker_bridge_errors when the bridge dies', { skip }, async (t) => {
+    const [code, output] = await runScenario(t, 'life', 5, (bridge) => bridge.close())
+    assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
+    assert.match(failedThresholds(output), /tracker_bridge_errors/)
+  })
 })
 
 test('the run fails with dropped_iterations, not tracker errors, when k6 cannot keep up', {
   skip,
 }, async (t) => {
-  const [code, output] = await runScenario(t, 'life', 50_000, async () => {})
+  const [code, output] = await runScenario(t, 'life', 50_000, async () => {}, { seconds: 1 })
   assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
   assert.match(failedThresholds(output), /dropped_iterations/)
   assert.doesNotMatch(failedThresholds(output), /tracker_violations|tracker_loss/)
