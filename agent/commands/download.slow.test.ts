@@ -19,7 +19,7 @@ import {
 import { createServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { after, test } from 'node:test'
+import { after, describe, test } from 'node:test'
 import { bareEnvironment } from '@skep/testing/harness/environment.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { runProgram, spawnProgram } from '@skep/testing/harness/processes.ts'
@@ -83,34 +83,6 @@ test('lists and selects files, and prints the result as JSON', async () => {
   assert.deepEqual(listFiles('some'), ['photos', 'photos/b.jpg'])
 })
 
-for (const [signal, exitCode] of [
-  ['SIGINT', 130],
-  ['SIGKILL', 137],
-] as const)
-  test(`resumes after ${signal}, and leaves only the data`, async () => {
-    const first = skep('download', link, '-o', signal, '--max-down', '200KB')
-    await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
-    assert.equal((await skep('download', link, '-o', signal).ended).code, 74)
-    first.child.kill(signal)
-    assert.equal((await first.ended).code, exitCode)
-    const { code, out } = await skep('download', link, '-o', signal).ended
-    assert.deepEqual([code, out], [0, `${join(cwd, signal, 'photos')}\n`])
-    assertOnlyData(signal)
-  })
-
-test('resumes in place after another selection and after the directory was renamed', async () => {
-  const first = skep('download', link, '-o', 'before', '--max-down', '200KB')
-  await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
-  first.child.kill('SIGINT')
-  await first.ended
-  assert.equal((await skep('download', link, '-o', 'before', '--select', 'b.jpg').ended).code, 0)
-  renameSync(join(cwd, 'before'), join(cwd, 'after'))
-  const { code, err } = await skep('download', link, '-o', 'after').ended
-  assert.equal(code, 0, err)
-  assertOnlyData('after')
-  assert.equal(statSync(join(cwd, 'after')).mode, statSync(join(cwd, 'photos')).mode)
-})
-
 test('--seed serves the download until it is stopped', async () => {
   const port = String(await freePort())
   const seeder = skep('download', link, '-o', 'seeded', '--seed', '--listen-port', port)
@@ -129,31 +101,6 @@ test('--once exits after a browser has all files', async () => {
   await (await fetch(`${url}/1/b.jpg`)).bytes()
   await (await fetch(`${url}/0/a.bin`)).bytes()
   assert.equal((await sender.ended).code, 0)
-})
-
-test('resumes from the new short link of a restarted share, which then exits with --once', async () => {
-  const start = async () => {
-    const sender = skep('share', 'photos', '--once')
-    return [sender, await sender.waitFor('the link', () => /^http:.*/m.exec(sender.text())?.[0])] as const
-  }
-  const [before, oldUrl] = await start()
-  const first = skep('download', oldUrl, '-o', 'restarted', '--max-down', '300KB')
-  await before.waitFor(
-    'progress',
-    () => /127\.0\.0\.1 is receiving: (?!0\.0)/.exec(before.text()) ?? undefined,
-  )
-  for (const { child, ended } of [first, before]) {
-    child.kill('SIGINT')
-    await ended
-  }
-  assert.doesNotMatch(before.text(), /finished/)
-  const [sender, url] = await start()
-  assert.notEqual(new URL(url).pathname, new URL(oldUrl).pathname)
-  assert.equal((await skep('download', url, '-o', 'restarted').ended).code, 0)
-  assertOnlyData('restarted')
-  const { code, err } = await sender.ended
-  assert.equal(code, 0)
-  assert.match(err, /127\.0\.0\.1 has finished/)
 })
 
 function flipByte(bytes: Buffer, at: number): Buffer {
@@ -184,19 +131,75 @@ for (const [where, old] of Object.entries({
     assertOnlyData(replaced.dir)
   })
 
-test('--overwrite keeps the old file until the new one is complete, and the result is then adopted', async () => {
-  const path = join(cwd, 'slow/photos/a.bin')
-  mkdirSync(join(cwd, 'slow/photos'), { recursive: true })
-  writeFileSync(path, 'old')
-  const first = skep('download', link, '-o', 'slow', '--overwrite', '--max-down', '200KB')
-  await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
-  first.child.kill('SIGKILL')
-  await first.ended
-  assert.equal(readFileSync(path, 'utf8'), 'old')
-  for (const flags of [['--overwrite'], []]) {
-    assert.equal((await skep('download', link, '-o', 'slow', ...flags).ended).code, 0)
-    assertOnlyData('slow')
-  }
+// Each test waits 5 s for the first line of progress.
+describe('an interrupted download', { concurrency: true }, () => {
+  for (const [signal, exitCode] of [
+    ['SIGINT', 130],
+    ['SIGKILL', 137],
+  ] as const)
+    test(`resumes after ${signal}, and leaves only the data`, async () => {
+      const first = skep('download', link, '-o', signal, '--max-down', '200KB')
+      await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
+      assert.equal((await skep('download', link, '-o', signal).ended).code, 74)
+      first.child.kill(signal)
+      assert.equal((await first.ended).code, exitCode)
+      const { code, out } = await skep('download', link, '-o', signal).ended
+      assert.deepEqual([code, out], [0, `${join(cwd, signal, 'photos')}\n`])
+      assertOnlyData(signal)
+    })
+
+  test('resumes in place after another selection and after the directory was renamed', async () => {
+    const first = skep('download', link, '-o', 'before', '--max-down', '200KB')
+    await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
+    first.child.kill('SIGINT')
+    await first.ended
+    assert.equal((await skep('download', link, '-o', 'before', '--select', 'b.jpg').ended).code, 0)
+    renameSync(join(cwd, 'before'), join(cwd, 'after'))
+    const { code, err } = await skep('download', link, '-o', 'after').ended
+    assert.equal(code, 0, err)
+    assertOnlyData('after')
+    assert.equal(statSync(join(cwd, 'after')).mode, statSync(join(cwd, 'photos')).mode)
+  })
+
+  test('resumes from the new short link of a restarted share, which then exits with --once', async () => {
+    const start = async () => {
+      const sender = skep('share', 'photos', '--once')
+      return [sender, await sender.waitFor('the link', () => /^http:.*/m.exec(sender.text())?.[0])] as const
+    }
+    const [before, oldUrl] = await start()
+    const first = skep('download', oldUrl, '-o', 'restarted', '--max-down', '300KB')
+    await before.waitFor(
+      'progress',
+      () => /127\.0\.0\.1 is receiving: (?!0\.0)/.exec(before.text()) ?? undefined,
+    )
+    for (const { child, ended } of [first, before]) {
+      child.kill('SIGINT')
+      await ended
+    }
+    assert.doesNotMatch(before.text(), /finished/)
+    const [sender, url] = await start()
+    assert.notEqual(new URL(url).pathname, new URL(oldUrl).pathname)
+    assert.equal((await skep('download', url, '-o', 'restarted').ended).code, 0)
+    assertOnlyData('restarted')
+    const { code, err } = await sender.ended
+    assert.equal(code, 0)
+    assert.match(err, /127\.0\.0\.1 has finished/)
+  })
+
+  test('--overwrite keeps the old file until the new one is complete, and the result is then adopted', async () => {
+    const path = join(cwd, 'slow/photos/a.bin')
+    mkdirSync(join(cwd, 'slow/photos'), { recursive: true })
+    writeFileSync(path, 'old')
+    const first = skep('download', link, '-o', 'slow', '--overwrite', '--max-down', '200KB')
+    await first.waitFor('progress', () => /downloading (?!0\.0)/.exec(first.text()) ?? undefined)
+    first.child.kill('SIGKILL')
+    await first.ended
+    assert.equal(readFileSync(path, 'utf8'), 'old')
+    for (const flags of [['--overwrite'], []]) {
+      assert.equal((await skep('download', link, '-o', 'slow', ...flags).ended).code, 0)
+      assertOnlyData('slow')
+    }
+  })
 })
 
 test('--overwrite does not write through a link that leads out of the directory', async () => {

@@ -5,7 +5,7 @@ import { hash, randomBytes } from 'node:crypto'
 import { mkdir, readdir, readFile, writeFile } from 'node:fs/promises'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { join } from 'node:path'
-import { test } from 'node:test'
+import { describe, test } from 'node:test'
 import type { Logger } from '@skep/runtime/log.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { entityTagOf } from '@skep/testing/origin.ts'
@@ -131,109 +131,112 @@ test('a `publish` that is canceled while it waits for the origin rejects with th
   await assert.rejects(download, reason)
 })
 
-test('a broken download is resumed, or restarted if the file has changed', async (t) => {
-  const origin = await startOrigin(t)
-  for (const [name, served] of Object.entries({ same: BYTES, changed: randomBytes(150_000) })) {
-    const url = origin.serve(`/${name}`, served)
-    let cut = (): void => {}
-    origin.intercept = (request, response) => {
-      if (isProbe(request)) return false
-      origin.sentBytes = 0
-      origin.intercept = () => false
-      cut = () => void response.destroy()
-      response
-        .writeHead(200, { etag: entityTagOf(BYTES), 'content-length': BYTES.length })
-        .write(BYTES.subarray(0, 1000))
-      return true
-    }
-    const fetch = await newFetch(t, url)
-    await fetch.run(sourceOf([url], hash('sha256', served)), { onBytes: () => cut() })
-    assert.deepEqual(await fetch.files(), { [name]: served })
-    // The changed file is requested twice: first with a range, and then without.
-    assert.equal(origin.sentBytes, served === BYTES ? BYTES.length - 1000 : 2 * served.length)
-  }
-})
-
 const OTHER = randomBytes(BYTES.length)
 const DATED = { etag: 'W/"1"', 'last-modified': 'Thu, 01 Jan 2026 00:00:00 GMT' }
-// Like SeaweedFS 4.18 and `rclone serve s3` 1.73, all these origins ignore `If-Range`.
-for (const [
-  behavior,
-  { served = BYTES, status = 206, shift = 0, hasRange = true, validators = {} },
-] of Object.entries<{
-  served?: Buffer
-  status?: number
-  shift?: number
-  hasRange?: boolean
-  validators?: object
-}>({
-  'sends a range with status 200 (rclone)': { status: 200 },
-  'sends a range of a replaced file': { served: OTHER },
-  'sends a range without Content-Range': { served: OTHER, status: 200, hasRange: false },
-  'sends another range': { status: 200, shift: 1 },
-  'has only weak validators': { served: OTHER, validators: DATED },
-  'has an empty entity tag': { served: OTHER, validators: { etag: '""' } },
-  'keeps the entity tag for another length': { served: randomBytes(300_000), validators: { etag: '"1"' } },
-  'rejects the range of a replaced file': { served: OTHER, status: 416 },
-}))
-  test(`a broken download has the right bytes if the origin ${behavior}`, async (t) => {
+const PART = BYTES.subarray(0, 1000)
+
+describe('a retry', { concurrency: true }, () => {
+  test('a broken download is resumed, or restarted if the file has changed', async (t) => {
     const origin = await startOrigin(t)
-    const url = origin.serve('/file', served)
-    let cut: (() => void) | undefined
-    origin.intercept = (request, response) => {
-      if (isProbe(request)) return false
-      const { range } = request.headers
-      const bytes = cut ? served : BYTES
-      const start = range ? Number(/\d+/.exec(range)) + shift : 0
-      response.writeHead(range ? status : 200, {
-        etag: entityTagOf(bytes),
-        'content-length': bytes.length - start,
-        ...(range && hasRange && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
-        ...validators,
-      })
-      if (cut) response.end(bytes.subarray(start))
-      else response.write(bytes.subarray(0, 1000))
-      cut ??= () => response.destroy()
-      return true
+    for (const [name, served] of Object.entries({ same: BYTES, changed: randomBytes(150_000) })) {
+      const url = origin.serve(`/${name}`, served)
+      let cut = (): void => {}
+      origin.intercept = (request, response) => {
+        if (isProbe(request)) return false
+        origin.sentBytes = 0
+        origin.intercept = () => false
+        cut = () => void response.destroy()
+        response
+          .writeHead(200, { etag: entityTagOf(BYTES), 'content-length': BYTES.length })
+          .write(BYTES.subarray(0, 1000))
+        return true
+      }
+      const fetch = await newFetch(t, url)
+      await fetch.run(sourceOf([url], hash('sha256', served)), { onBytes: () => cut() })
+      assert.deepEqual(await fetch.files(), { [name]: served })
+      // The changed file is requested twice: first with a range, and then without.
+      assert.equal(origin.sentBytes, served === BYTES ? BYTES.length - 1000 : 2 * served.length)
     }
-    const fetch = await newFetch(t, url)
-    await fetch.run(sourceOf([url]), { onBytes: () => cut!() })
-    assert.ok(served.equals((await fetch.files()).file!))
   })
 
-// A proxy can turn a broken connection into a regular end, or send a page of its own.
-const PART = BYTES.subarray(0, 1000)
-for (const [behavior, headers, body] of [
-  ['ends a chunked body early', { etag: entityTagOf(BYTES) }, PART],
-  ['continues a chunked body past the end', { etag: entityTagOf(BYTES) }, Buffer.concat([BYTES, PART])],
-  ['has the entity tag but another length', { etag: entityTagOf(BYTES), 'content-length': 1000 }, PART],
-  ['has no entity tag and another length', { 'content-length': 1000 }, PART],
-] as const)
-  test(`a first response that ${behavior} is not taken for the file`, async (t) => {
+  // Like SeaweedFS 4.18 and `rclone serve s3` 1.73, all these origins ignore `If-Range`.
+  for (const [
+    behavior,
+    { served = BYTES, status = 206, shift = 0, hasRange = true, validators = {} },
+  ] of Object.entries<{
+    served?: Buffer
+    status?: number
+    shift?: number
+    hasRange?: boolean
+    validators?: object
+  }>({
+    'sends a range with status 200 (rclone)': { status: 200 },
+    'sends a range of a replaced file': { served: OTHER },
+    'sends a range without Content-Range': { served: OTHER, status: 200, hasRange: false },
+    'sends another range': { status: 200, shift: 1 },
+    'has only weak validators': { served: OTHER, validators: DATED },
+    'has an empty entity tag': { served: OTHER, validators: { etag: '""' } },
+    'keeps the entity tag for another length': { served: randomBytes(300_000), validators: { etag: '"1"' } },
+    'rejects the range of a replaced file': { served: OTHER, status: 416 },
+  }))
+    test(`a broken download has the right bytes if the origin ${behavior}`, async (t) => {
+      const origin = await startOrigin(t)
+      const url = origin.serve('/file', served)
+      let cut: (() => void) | undefined
+      origin.intercept = (request, response) => {
+        if (isProbe(request)) return false
+        const { range } = request.headers
+        const bytes = cut ? served : BYTES
+        const start = range ? Number(/\d+/.exec(range)) + shift : 0
+        response.writeHead(range ? status : 200, {
+          etag: entityTagOf(bytes),
+          'content-length': bytes.length - start,
+          ...(range && hasRange && { 'content-range': `bytes ${start}-${bytes.length - 1}/${bytes.length}` }),
+          ...validators,
+        })
+        if (cut) response.end(bytes.subarray(start))
+        else response.write(bytes.subarray(0, 1000))
+        cut ??= () => response.destroy()
+        return true
+      }
+      const fetch = await newFetch(t, url)
+      await fetch.run(sourceOf([url]), { onBytes: () => cut!() })
+      assert.ok(served.equals((await fetch.files()).file!))
+    })
+
+  // A proxy can turn a broken connection into a regular end, or send a page of its own.
+  for (const [behavior, headers, body] of [
+    ['ends a chunked body early', { etag: entityTagOf(BYTES) }, PART],
+    ['continues a chunked body past the end', { etag: entityTagOf(BYTES) }, Buffer.concat([BYTES, PART])],
+    ['has the entity tag but another length', { etag: entityTagOf(BYTES), 'content-length': 1000 }, PART],
+    ['has no entity tag and another length', { 'content-length': 1000 }, PART],
+  ] as const)
+    test(`a first response that ${behavior} is not taken for the file`, async (t) => {
+      const origin = await startOrigin(t)
+      const url = origin.serve('/file', BYTES)
+      origin.intercept = (request, response) => {
+        if (isProbe(request)) return false
+        origin.intercept = () => false
+        return Boolean(response.writeHead(200, headers).end(body))
+      }
+      const fetch = await newFetch(t, url)
+      await fetch.run(sourceOf([url]))
+      assert.ok(BYTES.equals((await fetch.files()).file!))
+    })
+
+  test('a body that ends early is not taken for the file, also from an origin without entity tags', async (t) => {
     const origin = await startOrigin(t)
     const url = origin.serve('/file', BYTES)
+    const bodies = [PART, BYTES]
     origin.intercept = (request, response) => {
-      if (isProbe(request)) return false
-      origin.intercept = () => false
-      return Boolean(response.writeHead(200, headers).end(body))
+      if (isProbe(request)) response.writeHead(206, { 'content-range': `bytes 0-0/${BYTES.length}` }).end('x')
+      else response.writeHead(200).end(bodies.shift())
+      return true
     }
     const fetch = await newFetch(t, url)
     await fetch.run(sourceOf([url]))
     assert.ok(BYTES.equals((await fetch.files()).file!))
   })
-
-test('a body that ends early is not taken for the file, also from an origin without entity tags', async (t) => {
-  const origin = await startOrigin(t)
-  const url = origin.serve('/file', BYTES)
-  const bodies = [PART, BYTES]
-  origin.intercept = (request, response) => {
-    if (isProbe(request)) response.writeHead(206, { 'content-range': `bytes 0-0/${BYTES.length}` }).end('x')
-    else response.writeHead(200).end(bodies.shift())
-    return true
-  }
-  const fetch = await newFetch(t, url)
-  await fetch.run(sourceOf([url]))
-  assert.ok(BYTES.equals((await fetch.files()).file!))
 })
 
 test('a generated file without an entity tag may have another length than at the probe', async (t) => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { until } from '@skep/testing/harness/wait.ts'
 import { createTorrent } from '../create/create.ts'
 import { UtpEndpoint } from '../network/transport/utp.ts'
@@ -19,7 +19,7 @@ import { copyWithUserEdit, Fixture } from './fixtures/ownership.ts'
 import { isSeeding, makeTempDir, startTestAgent, startTestSession } from './fixtures/running-agent.ts'
 import { PIECE_BYTES, testTorrent } from './fixtures/seeder.ts'
 
-const TIMEOUT_MS = 20_000
+const TIMEOUT_MS = 60_000
 
 /** Returns a session that has gone straight to a dormant torrent after a restart. */
 async function startDormantSeed(
@@ -112,24 +112,6 @@ for (const [name, encryption, seedDials] of [
     await leecher.untilDownloaded()
   })
 
-test('a download reports its completion once, however soon it sleeps and wakes, and then a failure', async (t) => {
-  const seed = await startDormantSeed(t)
-  const { session, handle, untilDownloaded } = await startLeecher(t, seed)
-  const events: string[] = []
-  session.context.hooks.onEvent = (event) => events.push(event)
-  handle.swarm.connectToPeers([endpointOf(seed)])
-  await untilDownloaded()
-  await seed.session.pause([seed.handle])
-  await until('the download is dormant', TIMEOUT_MS, () => {
-    handle.swarm.tick(Date.now(), true)
-    return handle.swarm.isDormant
-  })
-  await handle.swarm.wake()
-  await rm(handle.toStatusRow().path!)
-  await until('the failure is reported', TIMEOUT_MS, () => events.includes('error'))
-  assert.deepEqual(events, ['complete', 'error'])
-})
-
 test('a handshake over uTP wakes a dormant torrent', async (t) => {
   const seed = await startDormantSeed(t)
   const leecher = await startLeecher(t, seed)
@@ -140,11 +122,6 @@ test('a handshake over uTP wakes a dormant torrent', async (t) => {
   leecher.handle.swarm.connectToPeers([endpoint])
   await leecher.untilDownloaded()
   assert.ok(dial.mock.calls.some((call) => call.arguments[1] === endpoint.port))
-})
-
-test('an announce on the local network wakes a dormant torrent', async (t) => {
-  const config = { lsd: true, listenHost: '0.0.0.0' }
-  await (await startLeecher(t, await startDormantSeed(t, { config }), config)).untilDownloaded()
 })
 
 test('a version of a dataset stays open after a restart', async (t) => {
@@ -162,33 +139,6 @@ test('a version of a dataset stays open after a restart', async (t) => {
     assert.equal(handle.swarm.isDormant, false)
     await stop()
   }
-})
-
-test('the DHT wakes a dormant torrent only for a peer that is new, and not the agent itself', async (t) => {
-  const config = { dht: 'on', dhtBootstrap: [] as string[] } as const
-  const { dht } = (await startTestSession(await makeTempDir(t), config)).session.context
-  config.dhtBootstrap.push(`127.0.0.1:${dht!.port}`)
-  const seed = await startDormantSeed(t, { config })
-  // Eight subnets must agree on the address, and loopback has only one.
-  seed.session.context.dht!.nodes[0]!.externalAddress = '127.0.0.1'
-  const wake = t.mock.method(seed.handle.swarm, 'wake', async () => null)
-  const lookUp = async (): Promise<void> => {
-    seed.handle.swarm.announceNow()
-    await until('the lookup ends', TIMEOUT_MS, () => seed.handle.details(['trackers']).dht?.state === 'idle')
-  }
-  await lookUp()
-  await lookUp()
-  assert.equal(wake.mock.callCount(), 0)
-  const leecher = await startLeecher(t, seed, config)
-  // The leecher must not be the one that dials.
-  t.mock.method(leecher.handle.swarm, 'addCandidatePeers', () => {})
-  await until('it is announced', TIMEOUT_MS, () => leecher.handle.details(['trackers']).dht?.state === 'idle')
-  for (let i = 0; i < 3; i++) await lookUp()
-  assert.equal(wake.mock.callCount(), 1)
-  wake.mock.restore()
-  t.mock.method(seed.session.context, 'now', () => Date.now() + 6 * 3_600_000)
-  await lookUp()
-  await leecher.untilDownloaded()
 })
 
 test("a tracker's seeders wake only a new torrent, because aria2 may announce as one", async (t) => {
@@ -266,20 +216,6 @@ test('after a crash, the idle time that `resume` has reset stays reset', async (
   assert.ok(activity.idleSeconds(Date.now()) < 900)
 })
 
-test('a published torrent that has failed `verify` does not become dormant', async (t) => {
-  const f = await Fixture.startWithFiles(t, { film: Buffer.alloc(3 * PIECE_BYTES) })
-  const torrent = await f.publishAndSeed('film')
-  await f.restartAgent()
-  f.writeFiles({ film: copyWithUserEdit(Buffer.alloc(3 * PIECE_BYTES)) })
-  assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'failed')
-  await f.runAndWaitForCheck('pause', torrent)
-  assert.equal((await f.runAndWaitForCheck('resume', torrent)).state, 'failed')
-  await f.restartAgent()
-  assert.equal((await f.waitUntilChecked(torrent)).state, 'failed')
-  f.writeFiles({ film: Buffer.alloc(3 * PIECE_BYTES) })
-  await f.waitForState(torrent, 'seeding')
-})
-
 test('`resume` finishes a move that `pause` has interrupted', async (t) => {
   const { session, handle, data } = await startDormantSeed(t)
   const { folder } = handle.record
@@ -295,17 +231,92 @@ test('a dormant torrent reports all of its pieces', async (t) => {
   assert.equal((await handle.readDetails(['pieces'])).pieces!.have, Uint8Array.of(0b1110_0000).toBase64())
 })
 
-test('a dormant torrent leaves its disk alone, and notices that its file is gone when it wakes', async (t) => {
-  const { session, handle, path } = await startDormantSeed(t)
-  await rm(path)
-  const source = readTorrent(testTorrent('other', randomBytes(100)).torrentFileBytes)
-  const awake = session.requireTorrent((await session.add(source, { folder: `${path}-other` })).infoHash)
-  await awake.whenIdle()
-  const { mock } = t.mock.method(awake.swarm.run!, 'scanForChangedFiles')
-  await until('three scans have run', TIMEOUT_MS, () => mock.callCount() >= 3)
-  assert.equal(handle.toStatusRow().state, 'seeding')
-  await handle.swarm.wake()
-  assert.equal(handle.toStatusRow().state, 'failed')
+// These tests mostly wait for the session's timers.
+describe('dormant torrents', { concurrency: true }, () => {
+  test('a download reports its completion once, however soon it sleeps and wakes, and then a failure', async (t) => {
+    const seed = await startDormantSeed(t)
+    const { session, handle, untilDownloaded } = await startLeecher(t, seed)
+    const events: string[] = []
+    session.context.hooks.onEvent = (event) => events.push(event)
+    handle.swarm.connectToPeers([endpointOf(seed)])
+    await untilDownloaded()
+    await seed.session.pause([seed.handle])
+    await until('the download is dormant', TIMEOUT_MS, () => {
+      handle.swarm.tick(Date.now(), true)
+      return handle.swarm.isDormant
+    })
+    await handle.swarm.wake()
+    await rm(handle.toStatusRow().path!)
+    await until('the failure is reported', TIMEOUT_MS, () => events.includes('error'))
+    assert.deepEqual(events, ['complete', 'error'])
+  })
+
+  test('an announce on the local network wakes a dormant torrent', async (t) => {
+    const config = { lsd: true, listenHost: '0.0.0.0' }
+    await (await startLeecher(t, await startDormantSeed(t, { config }), config)).untilDownloaded()
+  })
+
+  test('the DHT wakes a dormant torrent only for a peer that is new, and not the agent itself', async (t) => {
+    const config = { dht: 'on', dhtBootstrap: [] as string[] } as const
+    const { dht } = (await startTestSession(await makeTempDir(t), config)).session.context
+    config.dhtBootstrap.push(`127.0.0.1:${dht!.port}`)
+    const seed = await startDormantSeed(t, { config })
+    // Eight subnets must agree on the address, and loopback has only one.
+    seed.session.context.dht!.nodes[0]!.externalAddress = '127.0.0.1'
+    const wake = t.mock.method(seed.handle.swarm, 'wake', async () => null)
+    const lookUp = async (): Promise<void> => {
+      seed.handle.swarm.announceNow()
+      await until(
+        'the lookup ends',
+        TIMEOUT_MS,
+        () => seed.handle.details(['trackers']).dht?.state === 'idle',
+      )
+    }
+    await lookUp()
+    await lookUp()
+    assert.equal(wake.mock.callCount(), 0)
+    const leecher = await startLeecher(t, seed, config)
+    // The leecher must not be the one that dials.
+    t.mock.method(leecher.handle.swarm, 'addCandidatePeers', () => {})
+    await until(
+      'it is announced',
+      TIMEOUT_MS,
+      () => leecher.handle.details(['trackers']).dht?.state === 'idle',
+    )
+    for (let i = 0; i < 3; i++) await lookUp()
+    assert.equal(wake.mock.callCount(), 1)
+    wake.mock.restore()
+    t.mock.method(seed.session.context, 'now', () => Date.now() + 6 * 3_600_000)
+    await lookUp()
+    await leecher.untilDownloaded()
+  })
+
+  test('a published torrent that has failed `verify` does not become dormant', async (t) => {
+    const f = await Fixture.startWithFiles(t, { film: Buffer.alloc(3 * PIECE_BYTES) })
+    const torrent = await f.publishAndSeed('film')
+    await f.restartAgent()
+    f.writeFiles({ film: copyWithUserEdit(Buffer.alloc(3 * PIECE_BYTES)) })
+    assert.equal((await f.runAndWaitForCheck('verify', torrent)).state, 'failed')
+    await f.runAndWaitForCheck('pause', torrent)
+    assert.equal((await f.runAndWaitForCheck('resume', torrent)).state, 'failed')
+    await f.restartAgent()
+    assert.equal((await f.waitUntilChecked(torrent)).state, 'failed')
+    f.writeFiles({ film: Buffer.alloc(3 * PIECE_BYTES) })
+    await f.waitForState(torrent, 'seeding')
+  })
+
+  test('a dormant torrent leaves its disk alone, and notices that its file is gone when it wakes', async (t) => {
+    const { session, handle, path } = await startDormantSeed(t)
+    await rm(path)
+    const source = readTorrent(testTorrent('other', randomBytes(100)).torrentFileBytes)
+    const awake = session.requireTorrent((await session.add(source, { folder: `${path}-other` })).infoHash)
+    await awake.whenIdle()
+    const { mock } = t.mock.method(awake.swarm.run!, 'scanForChangedFiles')
+    await until('three scans have run', TIMEOUT_MS, () => mock.callCount() >= 3)
+    assert.equal(handle.toStatusRow().state, 'seeding')
+    await handle.swarm.wake()
+    assert.equal(handle.toStatusRow().state, 'failed')
+  })
 })
 
 /** Returns a session with `count` dormant torrents, named by their numbers. */

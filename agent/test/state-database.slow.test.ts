@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { dirname, join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { formatAgentSummary } from '../commands/format.ts'
 import { StateDatabase } from '../storage/database/database.ts'
 import type { Change } from '../storage/database/table.ts'
@@ -13,6 +13,7 @@ import { editState, openTestDatabase, readStateText, writeState } from '../stora
 import { readFiles } from '../storage/sim/state-files.ts'
 import {
   assertReportedKeptFiles,
+  CONCURRENT_TEST_OPTIONS,
   copyWithUserEdit,
   Fixture,
   fileContentsByPath,
@@ -42,22 +43,6 @@ async function damageAndRestart(f: Fixture, damage = DAMAGES['is cut']!): Promis
   damage(f.statePath)
   await f.restartAgent()
 }
-
-for (const [name, damage] of Object.entries(DAMAGES))
-  test(`restores a database that ${name}, tells the user, and deletes no file afterwards`, async (t) => {
-    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
-    await f.addAndDownload(torrent)
-    await f.client.request({ command: 'settings', up: 1_000_000 })
-    assert.equal((await f.client.request({ command: 'list' })).agent.warning, undefined)
-    await stopAndCopy(f)
-    await damageAndRestart(f, damage)
-    await f.assertComplete(torrent)
-    await f.restartAgent()
-    assert.match(formatAgentSummary(await f.client.request({ command: 'list' })), / its copy of 2/)
-    assert.equal((await f.client.request({ command: 'settings' })).up, 1_000_000)
-    assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
-    f.assertExactFiles(fileContentsByPath(torrent))
-  })
 
 test("notices that a damaged log has lost a removal, so that the kept file stays the user's", async (t) => {
   const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
@@ -92,72 +77,90 @@ test('reports a removal that cannot be synced', async (t) => {
   assert.deepEqual((await f.client.request({ command: 'list' })).torrents, [])
 })
 
-test('starts without torrents and says so if the copy is damaged too', async (t) => {
-  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
-  await f.addAndDownload(torrent)
-  await stopAndCopy(f)
-  DAMAGES['is cut']!(`${f.statePath}.copy`)
-  await damageAndRestart(f)
-  const { agent, torrents } = await f.client.request({ command: 'list' })
-  assert.deepEqual([torrents, fs.statSync(`${f.statePath}.damaged`).size], [[], 5000])
-  assert.match(agent.warning!, /no usable copy/)
-  f.assertExactFiles(fileContentsByPath(torrent))
-})
+describe('a restore from the copy', CONCURRENT_TEST_OPTIONS, () => {
+  for (const [name, damage] of Object.entries(DAMAGES))
+    test(`restores a database that ${name}, tells the user, and deletes no file afterwards`, async (t) => {
+      const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+      await f.addAndDownload(torrent)
+      await f.client.request({ command: 'settings', up: 1_000_000 })
+      assert.equal((await f.client.request({ command: 'list' })).agent.warning, undefined)
+      await stopAndCopy(f)
+      await damageAndRestart(f, damage)
+      await f.assertComplete(torrent)
+      await f.restartAgent()
+      assert.match(formatAgentSummary(await f.client.request({ command: 'list' })), / its copy of 2/)
+      assert.equal((await f.client.request({ command: 'settings' })).up, 1_000_000)
+      assertReportedKeptFiles(await f.removeWithData(torrent), { 'film.mkv': 'adopted' })
+      f.assertExactFiles(fileContentsByPath(torrent))
+    })
 
-test('resumes no removal or move after a restore, and the move can be repeated', async (t) => {
-  const [f, removed, moved] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
-  for (const torrent of [removed, moved]) await f.addAndDownload(torrent)
-  await stopAndCopy(f, () => {
-    f.editStoredRecord(removed, { removing: true })
-    f.editStoredRecord(moved, { folder: f.downloadPath('new'), previousFolders: [f.downloadDir] })
+  test('starts without torrents and says so if the copy is damaged too', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndDownload(torrent)
+    await stopAndCopy(f)
+    DAMAGES['is cut']!(`${f.statePath}.copy`)
+    await damageAndRestart(f)
+    const { agent, torrents } = await f.client.request({ command: 'list' })
+    assert.deepEqual([torrents, fs.statSync(`${f.statePath}.damaged`).size], [[], 5000])
+    assert.match(agent.warning!, /no usable copy/)
+    f.assertExactFiles(fileContentsByPath(torrent))
   })
-  await damageAndRestart(f)
-  for (const torrent of [removed, moved]) await f.assertComplete(torrent)
-  f.assertExactFiles({ ...fileContentsByPath(removed), ...fileContentsByPath(moved) })
-  await f.move(moved, 'new')
-  await f.assertComplete(moved)
-  assert.deepEqual(fs.readdirSync(f.downloadDir).sort(), ['film.mkv', 'new'])
-})
 
-test('hashes every file after a restore, and does not download a deleted one again', async (t) => {
-  const [f, edited, deleted] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
-  for (const torrent of [edited, deleted]) await f.addAndDownload(torrent)
-  await stopAndCopy(f, () => f.editStoredRecord(edited, { overwrite: true }))
-  const copy = fs.readFileSync(`${f.statePath}.copy`)
-  await f.restartAgent()
-  await f.removeWithData(deleted)
-  await f.stopAgent()
-  const userData = { 'film.mkv': copyWithUserEdit(edited.data) }
-  f.writeFiles(userData)
-  fs.writeFileSync(`${f.statePath}.copy`, copy)
-  await damageAndRestart(f)
-  assert.equal((await f.waitUntilChecked(edited)).problemCode, 'conflict')
-  assert.equal((await f.waitUntilChecked(deleted)).problemCode, 'missing-files')
-  f.assertExactFiles(userData)
-})
+  test('resumes no removal or move after a restore, and the move can be repeated', async (t) => {
+    const [f, removed, moved] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+    for (const torrent of [removed, moved]) await f.addAndDownload(torrent)
+    await stopAndCopy(f, () => {
+      f.editStoredRecord(removed, { removing: true })
+      f.editStoredRecord(moved, { folder: f.downloadPath('new'), previousFolders: [f.downloadDir] })
+    })
+    await damageAndRestart(f)
+    for (const torrent of [removed, moved]) await f.assertComplete(torrent)
+    f.assertExactFiles({ ...fileContentsByPath(removed), ...fileContentsByPath(moved) })
+    await f.move(moved, 'new')
+    await f.assertComplete(moved)
+    assert.deepEqual(fs.readdirSync(f.downloadDir).sort(), ['film.mkv', 'new'])
+  })
 
-test('continues an unfinished download after a restore', async (t) => {
-  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
-  await f.addAndCheck(torrent)
-  await f.fetchFromSeeder(torrent, 1)
-  await stopAndCopy(f)
-  await damageAndRestart(f)
-  await f.waitUntilChecked(torrent)
-  await f.fetchFromSeeder(torrent)
-  f.assertExactFiles(fileContentsByPath(torrent))
-})
+  test('hashes every file after a restore, and does not download a deleted one again', async (t) => {
+    const [f, edited, deleted] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
+    for (const torrent of [edited, deleted]) await f.addAndDownload(torrent)
+    await stopAndCopy(f, () => f.editStoredRecord(edited, { overwrite: true }))
+    const copy = fs.readFileSync(`${f.statePath}.copy`)
+    await f.restartAgent()
+    await f.removeWithData(deleted)
+    await f.stopAgent()
+    const userData = { 'film.mkv': copyWithUserEdit(edited.data) }
+    f.writeFiles(userData)
+    fs.writeFileSync(`${f.statePath}.copy`, copy)
+    await damageAndRestart(f)
+    assert.equal((await f.waitUntilChecked(edited)).problemCode, 'conflict')
+    assert.equal((await f.waitUntilChecked(deleted)).problemCode, 'missing-files')
+    f.assertExactFiles(userData)
+  })
 
-test('forgets the paired devices and their subscriptions at a restore', async (t) => {
-  const f = await Fixture.startWithFiles(t)
-  await f.client.request({ command: 'push-key' })
-  const phone = { name: 'phone', tokenHash: 'a'.repeat(64), pairedAt: 1, seenAt: 1 }
-  await stopAndCopy(f, () => writeState(f.statePath, [['devices', JSON.stringify([phone])]]))
-  await f.restartAgent()
-  assert.equal((await f.client.request({ command: 'devices' })).devices.length, 1)
-  assert.notEqual(readStateText(f.statePath, 'push'), '')
-  await damageAndRestart(f)
-  assert.deepEqual((await f.client.request({ command: 'devices' })).devices, [])
-  assert.equal(readStateText(f.statePath, 'push'), '')
+  test('continues an unfinished download after a restore', async (t) => {
+    const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+    await f.addAndCheck(torrent)
+    await f.fetchFromSeeder(torrent, 1)
+    await stopAndCopy(f)
+    await damageAndRestart(f)
+    await f.waitUntilChecked(torrent)
+    await f.fetchFromSeeder(torrent)
+    f.assertExactFiles(fileContentsByPath(torrent))
+  })
+
+  test('forgets the paired devices and their subscriptions at a restore', async (t) => {
+    const f = await Fixture.startWithFiles(t)
+    await f.client.request({ command: 'push-key' })
+    const phone = { name: 'phone', tokenHash: 'a'.repeat(64), pairedAt: 1, seenAt: 1 }
+    await stopAndCopy(f, () => writeState(f.statePath, [['devices', JSON.stringify([phone])]]))
+    await f.restartAgent()
+    assert.equal((await f.client.request({ command: 'devices' })).devices.length, 1)
+    assert.notEqual(readStateText(f.statePath, 'push'), '')
+    await damageAndRestart(f)
+    assert.deepEqual((await f.client.request({ command: 'devices' })).devices, [])
+    assert.equal(readStateText(f.statePath, 'push'), '')
+  })
 })
 
 test('the first start can be interrupted at each step', async (t) => {

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { createHmac } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { after, test } from 'node:test'
+import { after, describe, test } from 'node:test'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
 import dnsPacket from 'dns-packet'
@@ -232,34 +232,6 @@ test('shutdown waits for the `stopped` announces of torrents that were just stop
   assert.equal(tracker.receivedAnnounces.filter(({ event }) => event === 'stopped').length, 2)
 })
 
-test('sends `stopped` to the next tracker when the one that received `started` is unresponsive', async () => {
-  const [failed, replica] = [await fakeTracker(), await fakeTracker()]
-  const one = openTestTrackers([failed.udpUrl, replica.udpUrl]).addTorrent(
-    makeTorrentOptions([[failed.udpUrl], [replica.udpUrl]], { private: true }),
-  )
-  await failed.waitForAnnounce(({ event }) => event === 'started')
-  failed.interceptUdpRequest = () => null
-  await one.stop()
-  assert.deepEqual(
-    replica.receivedAnnounces.map(({ event }) => event),
-    ['stopped'],
-  )
-})
-
-test('a tracker that has its own `stopped` gets no second one for an unresponsive tracker', async () => {
-  const [silent, working] = [await fakeTracker(), await fakeTracker()]
-  silent.interceptUdpRequest = () => null
-  const one = openTestTrackers([silent.udpUrl, working.udpUrl]).addTorrent(
-    makeTorrentOptions([[silent.udpUrl], [working.udpUrl]]),
-  )
-  await working.waitForAnnounce(({ event }) => event === 'started')
-  await one.stop()
-  assert.deepEqual(
-    working.receivedAnnounces.map(({ event }) => event),
-    ['started', 'stopped'],
-  )
-})
-
 /** Holds back the first HTTP announce with this event. Resolves to the function that lets it be processed. */
 function delayFirstAnnounce(tracker: FakeTracker, event: string): Promise<() => Promise<void>> {
   return new Promise((resolve) => {
@@ -319,20 +291,50 @@ for (const slow of ['started', 'stopped'])
     assert.deepEqual(announcedEvents(tracker), ['started', 'stopped', 'started'])
   })
 
-test('after a pause, `started` waits for the UDP retransmission of `stopped` for each info-hash', async () => {
-  const tracker = await fakeTracker()
-  const trackers = openTestTrackers([tracker.udpUrl])
-  const hybrid = { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }
-  const first = startAnnouncingTorrent(trackers, tracker.udpUrl, hybrid)
-  await first.responded
-  tracker.interceptUdpRequest = (bytes) => {
-    if (!Buffer.from(bytes).includes(Buffer.from(SECOND_INFO_HASH))) return undefined
-    tracker.interceptUdpRequest = () => undefined
-    return null
-  }
-  await first.torrentTrackers.stop()
-  await startAnnouncingTorrent(trackers, tracker.udpUrl, hybrid).responded
-  assert.deepEqual(announcedEvents(tracker, SECOND_INFO_HASH), ['started', 'stopped', 'started'])
+describe('an unresponsive tracker', { concurrency: true }, () => {
+  test('sends `stopped` to the next tracker when the one that received `started` is unresponsive', async () => {
+    const [failed, replica] = [await fakeTracker(), await fakeTracker()]
+    const one = openTestTrackers([failed.udpUrl, replica.udpUrl]).addTorrent(
+      makeTorrentOptions([[failed.udpUrl], [replica.udpUrl]], { private: true }),
+    )
+    await failed.waitForAnnounce(({ event }) => event === 'started')
+    failed.interceptUdpRequest = () => null
+    await one.stop()
+    assert.deepEqual(
+      replica.receivedAnnounces.map(({ event }) => event),
+      ['stopped'],
+    )
+  })
+
+  test('a tracker that has its own `stopped` gets no second one for an unresponsive tracker', async () => {
+    const [silent, working] = [await fakeTracker(), await fakeTracker()]
+    silent.interceptUdpRequest = () => null
+    const one = openTestTrackers([silent.udpUrl, working.udpUrl]).addTorrent(
+      makeTorrentOptions([[silent.udpUrl], [working.udpUrl]]),
+    )
+    await working.waitForAnnounce(({ event }) => event === 'started')
+    await one.stop()
+    assert.deepEqual(
+      working.receivedAnnounces.map(({ event }) => event),
+      ['started', 'stopped'],
+    )
+  })
+
+  test('after a pause, `started` waits for the UDP retransmission of `stopped` for each info-hash', async () => {
+    const tracker = await fakeTracker()
+    const trackers = openTestTrackers([tracker.udpUrl])
+    const hybrid = { infoHashes: [INFO_HASH, SECOND_INFO_HASH] }
+    const first = startAnnouncingTorrent(trackers, tracker.udpUrl, hybrid)
+    await first.responded
+    tracker.interceptUdpRequest = (bytes) => {
+      if (!Buffer.from(bytes).includes(Buffer.from(SECOND_INFO_HASH))) return undefined
+      tracker.interceptUdpRequest = () => undefined
+      return null
+    }
+    await first.torrentTrackers.stop()
+    await startAnnouncingTorrent(trackers, tracker.udpUrl, hybrid).responded
+    assert.deepEqual(announcedEvents(tracker, SECOND_INFO_HASH), ['started', 'stopped', 'started'])
+  })
 })
 
 test('a `completed` announce that is in flight during a pause is not repeated', async () => {

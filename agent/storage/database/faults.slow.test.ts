@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { dirname, join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { mountExt4, NEEDS_ROOT } from '../../test/fixtures/disks.ts'
 import { captureState, readStateText } from '../sim/state.ts'
@@ -75,13 +75,15 @@ async function assertSurvives(t: TestContext, fault: Fault, isOpen: boolean): Pr
   }
 }
 
-for (const [name, fault, isOpen] of [
-  ['its disk is read-only', commandFault('mount', ['-o', 'remount,ro'], ['-o', 'remount,rw']), false],
-  ['its closed files are immutable', makeImmutable, false],
-  ['its open files are immutable', makeImmutable, true],
-  ['another process has locked it', lock, false],
-  ['its disk is frozen', commandFault('fsfreeze', ['-f'], ['-u']), true],
-] as const)
-  test(`reads while ${name}, and saves the changes afterward`, NEEDS_ROOT, (t) =>
-    assertSurvives(t, fault, isOpen),
-  )
+describe('the state database', { concurrency: true }, () => {
+  for (const [name, fault, isOpen] of [
+    ['its disk is read-only', commandFault('mount', ['-o', 'remount,ro'], ['-o', 'remount,rw']), false],
+    ['its closed files are immutable', makeImmutable, false],
+    ['its open files are immutable', makeImmutable, true],
+    ['another process has locked it', lock, false],
+    ['its disk is frozen', commandFault('fsfreeze', ['-f'], ['-u']), true],
+  ] as const)
+    test(`reads while ${name}, and saves the changes afterward`, NEEDS_ROOT, (t) =>
+      assertSurvives(t, fault, isOpen),
+    )
+})
