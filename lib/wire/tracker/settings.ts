@@ -16,6 +16,7 @@ import {
 /** What the swarm table knows about a stored peer. */
 type PeerFacts = {
   hasPrivateAddress: boolean
+  /** Valid only for a setting with `readsAccounts`. */
   hasAccount: boolean
   /** True if the peer_id starts with one of `prefixes`, or null if the table stores no peer details. */
   hasIdPrefix(prefixes: string[]): boolean | null
@@ -43,6 +44,8 @@ export type Setting = SettingType & {
   needsPeerDetails?: true
   /** Returns whom a value rejects, for the preview of a change. Null if it rejects no stored peer. */
   rejects: null | ((value: never) => PeerRule)
+  /** True if `rejects` reads `hasAccount`, for which the preview must first load all accounts. */
+  readsAccounts?: true
   /** True if a change may reject browsers by something that the table does not have. */
   mayRejectBrowsers?: (before: never, after: never) => boolean
 }
@@ -102,6 +105,7 @@ export const SETTINGS = {
     isOption: true,
     form: 'passkeys',
     rejects: (mode: string) => (peer) => mode === 'required' && !peer.hasAccount,
+    readsAccounts: true,
   },
   presence: {
     ...SWITCH,

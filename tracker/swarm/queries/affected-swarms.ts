@@ -55,7 +55,8 @@ export function* countAffectedSwarms(
   const routes = new ShardRoutes(store)
   const rules = newRulesOf(store, selection)
   const peer = new StoredPeer(store)
-  if (selection.settings !== undefined) yield* peer.loadAccounts()
+  if (changesOf(store, selection.settings).some(({ readsAccounts }) => readsAccounts))
+    yield* peer.loadAccounts()
   const checksNoBrowser = mayRejectAnyBrowser(store, selection)
   const counts = { swarms: 0, peers: 0, uncheckedBrowsers: 0 }
   let reads = 0
@@ -112,13 +113,13 @@ function mayRejectAnyBrowser(store: Store, { settings, networks }: SwarmSelectio
     )
     return splitNetworks(networks).some((row) => !denied.has(row.toHex()))
   }
-  return changesOf(store, settings ?? {}).some(({ mayRejectBrowsers, before, after }) =>
+  return changesOf(store, settings).some(({ mayRejectBrowsers, before, after }) =>
     mayRejectBrowsers?.(before, after),
   )
 }
 
 /** Returns the declaration and both values of each setting that changes. */
-function changesOf({ settings: current }: Store, settings: Partial<Settings>) {
+function changesOf({ settings: current }: Store, settings: Partial<Settings> = {}) {
   // A replica of a newer release may name a setting that this one lacks.
   return SETTING_NAMES.filter((name) => name in settings)
     .map((name) => ({
