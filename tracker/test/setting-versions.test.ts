@@ -117,3 +117,12 @@ test('below its version, the control API rejects a change with the setting, unle
   assert.deepEqual(await changeSettings({ hideOwnPeers: true }), { kind: 'done' })
   assert.deepEqual(store.settings, { ...DEFAULT_SETTINGS, hideOwnPeers: true, numwantMax: 99 })
 })
+
+test('entries and backups omit a later choice while it is the default, as older releases do', (t) => {
+  Object.assign(SETTINGS.publish, { clusterVersion: NEXT_CLUSTER_VERSION })
+  t.after(() => Reflect.deleteProperty(SETTINGS.publish, 'clusterVersion'))
+  const { store, apply } = bootstrappedTable(LIMITS, { clusterVersion: NEXT_CLUSTER_VERSION })
+  assert.equal(store.settings.publish, undefined)
+  apply.apply(settingsEntry({ publish: 'token' }))
+  assert.equal(store.settings.publish, 'token')
+})

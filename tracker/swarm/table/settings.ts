@@ -10,7 +10,7 @@ import {
 import { type Control, FIXED_SIZE_SETTINGS } from '../records/control.ts'
 import { readClientLists, writeClientLists } from './client-lists.ts'
 
-/** The form in log entries and backups. Settings with `clusterVersion` are absent if 0, off or empty. */
+/** The form in log entries and backups. Settings with `clusterVersion` are absent at their default. */
 export type Settings = Partial<SettingValues> &
   Omit<SettingValues, SettingNameWith<{ clusterVersion: number }>>
 
@@ -37,6 +37,8 @@ export function settingsOfVersion(version: number, settings: Partial<Settings>):
 }
 
 function settingsFrom(read: (name: SettingName) => unknown): Settings {
-  const names = SETTING_NAMES.filter((name) => !settingOf(name).clusterVersion || read(name))
+  const names = SETTING_NAMES.filter(
+    (name) => !settingOf(name).clusterVersion || read(name) !== settingOf(name).default,
+  )
   return Object.fromEntries(names.map((name) => [name, read(name)])) as Settings
 }
