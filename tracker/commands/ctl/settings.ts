@@ -5,9 +5,10 @@ import { parseChoice } from '@skep/runtime/options/arguments.ts'
 import { formatSuggestion } from '@skep/runtime/suggest.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import { keysOf } from '@skep/wire/objects.ts'
 import { SettingsSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { fromSettingsMessage, toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
-import { SETTING_NAMES, type SettingValues } from '@skep/wire/tracker/settings.ts'
+import { SETTING_NAMES, type SettingName, type SettingValues } from '@skep/wire/tracker/settings.ts'
 import * as v from 'valibot'
 import { SETTING_OPTIONS } from '../../config/settings.ts'
 import { YES_OPTION } from './confirmation.ts'
@@ -44,16 +45,19 @@ async function runSettings(
   const { settings } =
     action === 'get' ? await client.getSettings({}) : await client.changeSettings(toSettingsMessage(change))
   const current = fromSettingsMessage(settings!)
+  // A replica of an older release ignores a setting that it does not know, and responds with a zero value.
+  const currentOf = (name: SettingName) =>
+    SETTING_OPTIONS[name].clusterVersion ? current[name] || SETTING_OPTIONS[name].default : current[name]
   const rows = SETTING_NAMES.map((name) => {
-    const { flag, type, clusterVersion } = SETTING_OPTIONS[name]
-    // A leader of an older release ignores a setting that it does not know.
-    if (clusterVersion && change[name] && change[name] !== current[name])
-      throw new ExitError(
-        `${flag} was not changed, because the leader does not know it: upgrade all replicas`,
-      )
-    return [flag, String(type.format(current[name]))]
+    const { flag, type } = SETTING_OPTIONS[name]
+    return [flag, String(type.format(currentOf(name)))]
   })
   printResult(protoJson(SettingsSchema, settings!), formatColumns(rows))
+  for (const name of keysOf(change))
+    if (SETTING_OPTIONS[name].clusterVersion && change[name] !== currentOf(name))
+      throw new ExitError(
+        `${SETTING_OPTIONS[name].flag} was not changed, because the leader does not know it: upgrade all replicas`,
+      )
   if (action === 'get' || current.passkeys !== 'required') return
   const { passkeys, nextPageToken } = await client.listPasskeys({})
   const keys = await fetchAllClientKeys(client)
