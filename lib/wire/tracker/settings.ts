@@ -144,7 +144,8 @@ export const SETTINGS = {
     form: 'clients',
     rejects: null,
     mayRejectBrowsers: (before: string, after: string) =>
-      after !== '' && before.split(',').some((origin) => !entriesOf(after).includes(origin)),
+      after !== '' &&
+      (before === '' || entriesOf(before).some((origin) => !entriesOf(after).includes(origin))),
   },
 } satisfies Record<string, Setting>
 
