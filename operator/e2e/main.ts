@@ -168,11 +168,12 @@ const { folder, options } = await enterSuite<Options>(command)
 const { seed, nodes, state, image, nextImage } = options
 const keep = options.keep === true || state !== undefined
 setTimeoutFactor(options.timeoutFactor)
+const offersAll = options.full || HAS_NAME_PATTERN
 let context: ScenarioContext
 let sharedCluster: 'none' | 'incomplete' | 'created' = 'none'
 
 async function openCluster(): Promise<void> {
-  const target = await openTarget({ nodes, keep, state, image, nextImage, print })
+  const target = await openTarget({ nodes, keep, state, image, nextImage, buildsNext: offersAll, print })
   if ('missing' in target) skipSuite('kubernetes', target.missing)
   context = { target, random: new Random(seed), print, rows: [], externalClients: undefined, scenario: '' }
 }
@@ -225,8 +226,7 @@ describe('kube', () => {
     const { name, what, minutes, inDefaultTier } = scenario
     if (scenario === uninstallScenario && keep) continue
     const timeout = scaledTimeout(minutes + (HAS_NAME_PATTERN ? createScenario.minutes : 0)) * 60_000
-    if (inDefaultTier || options.full || HAS_NAME_PATTERN)
-      test(`${name}: ${what}`, { timeout }, (t) => runScenario(t, scenario))
+    if (inDefaultTier || offersAll) test(`${name}: ${what}`, { timeout }, (t) => runScenario(t, scenario))
   }
 })
 

@@ -47,6 +47,8 @@ export type TargetOptions = {
   /** For an external cluster: an image that it can pull, as repository:tag. */
   readonly image: string | undefined
   readonly nextImage: string | undefined
+  /** False if no scenario needs `Images.next`. Each image must be built, and then unpacked on every node. */
+  readonly buildsNext: boolean
   readonly print: (line: string) => void
 }
 
@@ -91,7 +93,9 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     options.state === undefined
       ? await startLab(built.folder, { nodes: options.nodes, keep: options.keep, print })
       : labAt(options.state, built.folder, options.nodes)
-  const images = await buildAndLoadImages(lab.state, (archive) => lab.changeNodeState('load', archive))
+  const images = await buildAndLoadImages(lab.state, options, (archive) =>
+    lab.changeNodeState('load', archive),
+  )
   print('images are on all nodes')
   const env = withTempHelmHome(lab.env)
   return {
@@ -159,7 +163,7 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
   if (name === undefined) return undefined
   const folder = mkdtempSync(join(tmpdir(), 'skep-kind-'))
   try {
-    return await buildAndLoadImages(folder, async (archive) => {
+    return await buildAndLoadImages(folder, options, async (archive) => {
       const load = ['kind', 'load', 'image-archive', archive, '--name', name]
       const done = await runProgram(load, { env, timeoutMs: IMAGE_IMPORT_TIMEOUT_MS })
       if (done.code !== 0) throw new Error(`kind load image-archive: ${done.err}`)
@@ -170,7 +174,11 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
 }
 
 /** Builds and loads this tree's images and the image of the next release. */
-async function buildAndLoadImages(folder: string, load: (archive: string) => Promise<void>): Promise<Images> {
+async function buildAndLoadImages(
+  folder: string,
+  { buildsNext }: TargetOptions,
+  load: (archive: string) => Promise<void>,
+): Promise<Images> {
   const add = async (version: string, bundle?: ImageOptions['bundle']): Promise<string> => {
     const output = join(folder, `${version}.tar`)
     await buildImage({ output, name: `${IMAGE_REPOSITORY}:${version}`, version, bundle })
@@ -181,7 +189,7 @@ async function buildAndLoadImages(folder: string, load: (archive: string) => Pro
   return {
     repository: IMAGE_REPOSITORY,
     tag: await add(THIS_TREE.version),
-    next: await add(NEXT_PATCH_VERSION),
+    next: buildsNext ? await add(NEXT_PATCH_VERSION) : undefined,
     nextRelease: await add(NEXT_RELEASE_VERSION, buildNextReleaseBundle()),
   }
 }
