@@ -263,7 +263,7 @@ const { folder, options } = await enterSuite<{ full?: true }>(
   suiteCommand(
     'release',
     'Build the release, then install and start each artifact. Needs Linux and root.',
-  ).option('--full', 'Also build the Dockerfile with buildah.'),
+  ).option('--full', 'Also test npm 10, npx and the Dockerfile.'),
 )
 if (!canCreateNamespaces()) skipSuite('root', 'the release suite needs Linux namespaces')
 chmodSync(folder, 0o755)
@@ -282,11 +282,13 @@ function testArtifact(name: string, check: (all: Installations) => Promise<unkno
   })
 }
 
-test('a clone runs after npm ci with Node.js 20 and npm 10', () => testClone(all))
 testArtifact('the archive runs from a read-only directory', testArchive)
 testArtifact('the package runs after npm install --global', testGlobalInstall)
-testArtifact('the package runs with npx', testNpx)
 testArtifact("the library's examples compile and run in an empty project", testLibrary)
 testArtifact('the image runs with a read-only root', testImageBuilder)
-if (options.full || HAS_NAME_PATTERN) testArtifact("the Dockerfile's image builds and runs", testDockerfile)
 testArtifact('the packaged charts render as their sources do', testCharts)
+if (options.full || HAS_NAME_PATTERN) {
+  test('a clone runs after npm ci with Node.js 20 and npm 10', () => testClone(all))
+  testArtifact('the package runs with npx', testNpx)
+  testArtifact("the Dockerfile's image builds and runs", testDockerfile)
+}
