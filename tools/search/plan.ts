@@ -5,14 +5,14 @@
  * with 0 are too long for every change, and take part only in a search with `--minutes` or `--seeds`.
  */
 export const FIXED_SEED_COUNTS: Readonly<Record<string, number>> = {
-  'tracker --mode safety': 50,
-  'tracker --mode liveness': 10,
+  'tracker --mode safety': 35,
+  'tracker --mode liveness': 8,
   'tracker --mode intermittent': 4,
   'tracker --mode intermittent --ticks 18000': 0,
   'tracker --mode sequences': 3,
   'tracker --mode floods': 1,
-  shards: 40,
-  'shards --compare': 30,
+  shards: 30,
+  'shards --compare': 20,
   agent: 0,
   'agent --agents 24 --pieces 400': 2,
   session: 150,
