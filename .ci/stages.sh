@@ -52,13 +52,13 @@ run_stage() {
 
 stop_jobs() { kill $(jobs -p) 2>/dev/null || true; }
 
-# Runs a stage in the background, and prints its output in one piece when it has ended.
+# Runs a stage in the background, and prints its output in one piece when it ends or is interrupted.
 start_stage() {
   echo "started $1"
   (
-    trap stop_jobs EXIT
-    run_stage "$1" >"$logs/$1.out" 2>&1
-    flock "$logs" cat "$logs/$1.out"
+    exec 3>&1 >"$logs/$1.out" 2>&1
+    trap "stop_jobs; flock '$logs' cat '$logs/$1.out' >&3" EXIT
+    run_stage "$1"
   ) &
 }
 
@@ -106,7 +106,7 @@ main() {
   logs=$(mktemp -d)
   export CI_SKIP_LOG=$logs/skipped
   touch "$logs"/{errors,results,skipped}
-  trap 'stop_jobs; rm -rf "$logs"' EXIT
+  trap 'stop_jobs; wait; rm -rf "$logs"' EXIT
 
   if [[ $named -eq 0 && $tier == default ]]; then max_jobs=${CI_JOBS:-$DEFAULT_JOBS}; fi
   run_stages "$max_jobs" "${selected[@]}"
