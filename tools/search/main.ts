@@ -27,7 +27,7 @@ type Options = { minutes?: number; seeds?: number; from?: number; jobs: number; 
 const command = newCommand(
   'npm run search --',
   'Search for bugs with the simulators and fuzzers. By default, each runs a fixed number of seeds from 1, ' +
-    'so the result does not depend on the speed of the machine.',
+    'so a fast machine runs the same seeds as a slow one.',
 )
   .argument(
     '[simulators...]',
