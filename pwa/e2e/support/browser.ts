@@ -2,7 +2,7 @@
 
 import { type Browser, chromium, firefox, type LaunchOptions } from '@playwright/test'
 import { launchOptions } from '@skep/testing/harness/chromium.ts'
-import { firefoxLaunchOptions } from '@skep/testing/harness/firefox.ts'
+import { firefoxLaunchOptions } from './firefox.ts'
 
 export const BROWSER_NAME = parseBrowserName(process.env.SKEP_E2E_BROWSER || 'chromium')
 

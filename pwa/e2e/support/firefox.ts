@@ -1,7 +1,7 @@
 // Finds a stock Firefox, and says how Playwright launches it.
 
 import { join } from 'node:path'
-import { hasProgram } from './processes.ts'
+import { hasProgram } from '@skep/testing/harness/processes.ts'
 
 /** Returns the options for Playwright's `launch`. Throws if Firefox is not found. */
 export function firefoxLaunchOptions() {
