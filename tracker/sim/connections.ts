@@ -3,9 +3,9 @@
 // carries nothing either, but its sender does not know that until the liveness check closes it.
 
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
-import { Network, RELIABLE_CONDITIONS } from '@skep/testing/sim/network.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { CHANNELS } from '../consensus/transport/frames/types.ts'
+import { Network, RELIABLE_CONDITIONS } from './env/network.ts'
 import type { Trace } from './env/trace.ts'
 import type { Frame } from './host.ts'
 import type { SimulatedProcess } from './process.ts'

@@ -2,9 +2,9 @@
 
 import type { Core } from '@skep/raft'
 import type { MemberClock } from '@skep/testing/sim/clock.ts'
-import type { DiskLatency, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { ReplicaOptions } from '../replica-thread/messages.ts'
 import type { TableLimits } from '../swarm/table/limits.ts'
+import type { DiskLatency, VirtualDisk } from './env/virtual-disk.ts'
 import type { FrontEnd } from './front-end.ts'
 import { type InjectedBug, KEEPALIVE_INTERVAL_MS, REQUEST_TIMEOUT_MS } from './host.ts'
 import type { SimulatedProcess } from './process.ts'

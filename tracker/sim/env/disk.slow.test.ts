@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
-import { type Crash, VirtualDisk } from '@skep/testing/sim/disk.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { makeEntries, registerLogTests, SINGLE_VOTER_CONF_STATE } from '../../consensus/log/fixtures/log.ts'
 import type { LogStore } from '../../consensus/log/log.ts'
 import { openLog } from '../../consensus/log/store.ts'
 import { simulatedLogDisk } from './disk.ts'
+import { type Crash, VirtualDisk } from './virtual-disk.ts'
 
 const DISK_LATENCY = { syncMs: 5, syncJitterMs: 5 }
 

@@ -3,10 +3,10 @@
 // therefore tears real bytes, and disk faults reach the log unchanged.
 
 import { crc32 } from 'node:zlib'
-import { diskError, type VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { KeyValuePair, KeyValueStore, LogDisk, SnapshotFileWriter } from '../../consensus/log/disk.ts'
 import { CHECKPOINT_SLOT_BYTES } from '../../consensus/log/disk.ts'
 import { LogLocked } from '../../consensus/log/log.ts'
+import { diskError, type VirtualDisk } from './virtual-disk.ts'
 
 const FORMAT_VERSION_FILE_NAME = 'format'
 const CHECKPOINT_FILE_NAME = 'checkpoint'

@@ -3,9 +3,9 @@
 // while the cluster is otherwise healthy, because detection requires reaching members that remember the
 // original.
 
-import type { VirtualDisk } from '@skep/testing/sim/disk.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from '../cluster.ts'
+import type { VirtualDisk } from '../env/virtual-disk.ts'
 import type { SimulatedNode } from '../node.ts'
 
 /** Mean interval at which the nodes' disks are copied, for use in later rollback faults. */

@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { VirtualClock } from './clock.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
 import { type DeliveryEvent, Network, type NetworkConditions, RELIABLE_CONDITIONS } from './network.ts'
-import { Random } from './random.ts'
 
 function setUp(seed: number, weather: Partial<NetworkConditions> = {}) {
   const clock = new VirtualClock()

@@ -2,8 +2,8 @@
 // torn by sector, or lost. A later write may therefore survive an earlier one. Corruption of synced data is
 // not modeled.
 
-import type { Ticker } from './clock.ts'
-import type { Random } from './random.ts'
+import type { Ticker } from '@skep/testing/sim/clock.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 
 /** The unit of atomic writes, in bytes. */
 export const SECTOR_BYTES = 512

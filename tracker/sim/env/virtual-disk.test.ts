@@ -3,9 +3,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { VirtualClock } from './clock.ts'
-import { type Crash, SECTOR_BYTES, VirtualDisk } from './disk.ts'
-import { Random } from './random.ts'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { type Crash, SECTOR_BYTES, VirtualDisk } from './virtual-disk.ts'
 
 const SYNC_LATENCY = { syncMs: 5, syncJitterMs: 0 }
 

@@ -2,8 +2,8 @@
 // to a seed, and links can be cut or stalled in either direction. `send` has datagram semantics.
 // `sendInOrder` models a connection, which delivers in order or breaks.
 
-import type { VirtualClock } from './clock.ts'
-import type { Random } from './random.ts'
+import type { VirtualClock } from '@skep/testing/sim/clock.ts'
+import type { Random } from '@skep/testing/sim/random.ts'
 
 /** The network's background delay and fault rates. */
 export type NetworkConditions = {
