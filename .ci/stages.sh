@@ -4,7 +4,7 @@
 export CI=true
 
 # Enough to keep two cores busy.
-DEFAULT_JOBS=3
+DEFAULT_JOBS=4
 
 stages=()
 declare -A default_command full_command is_concurrent

@@ -163,9 +163,8 @@ async function runFiles(files: readonly string[]): Promise<void> {
   }
   printProgress()
   using _ = setInterval(printProgress, PROGRESS_INTERVAL_MS)
-  // Tests also wait for timers and sockets, the slow ones for half of their time.
-  const processCount = availableParallelism() + (options.slow ? 2 : 1)
-  await forEachConcurrent(groups, processCount, async (group) => {
+  // Tests also wait for timers and sockets.
+  await forEachConcurrent(groups, availableParallelism() + 1, async (group) => {
     await report.add(runProcess(group), !options.verbose ? 'failures' : groups.length > 1 ? 'all' : 'live')
     doneCount += group.length
   })
