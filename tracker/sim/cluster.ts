@@ -74,7 +74,7 @@ export class Cluster {
   /** If true, nodes that are due for a version upgrade wait before they restart. */
   postponeUpgrades = false
   /** The `--memory` of the processes that start from now on. */
-  private memoryMiB = 1
+  memoryMiB = 1
   private readonly options: ClusterOptions
   private readonly backupChecker: BackupChecker
   private readonly settings: Settings
@@ -404,6 +404,7 @@ export class Cluster {
       frontEndServingState: sharedServingState,
       backupRestores: this.backupRestores,
       sharedPasskey: this.sharedPasskey,
+      snapshotBallastBytes: options.snapshotBallastBytes ?? 0,
       injectedBug: options.injectedBug,
       onRaftIdAssigned: (id) =>
         mine() && !node.runsFromCopiedDisk && this.checkers.onRaftIdAssigned(nodeNumber, id),
@@ -424,7 +425,7 @@ export class Cluster {
         if (!mine()) return
         trace.recordEvent(nodeNumber, 'stopped')
         this.tearDownProcess(node, 'process')
-        this.clock.after(RESTART_DELAY_MS, () => this.startNode(nodeNumber))
+        if (!node.staysStopped) this.clock.after(RESTART_DELAY_MS, () => this.startNode(nodeNumber))
       },
     })
   }

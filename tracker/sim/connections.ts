@@ -5,6 +5,7 @@
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { CHANNELS } from '../consensus/transport/frames/types.ts'
+import type { Lines } from './env/lines.ts'
 import { Network, RELIABLE_CONDITIONS } from './env/network.ts'
 import type { Trace } from './env/trace.ts'
 import type { Frame } from './host.ts'
@@ -65,6 +66,15 @@ export class Connections {
       },
     })
     this.network.conditions = RELIABLE_CONDITIONS
+  }
+
+  /** Sends all further frames over `lines`, each on the connection that the TCP transport would use. */
+  useLines(lines: Lines): void {
+    this.network.carry = (from, to, { tcpChannel, bytes }, arriveAt) => {
+      const { startCount } = this.options.nodeByNumber(to)
+      const key = tcpChannel === undefined ? '' : `${this.connectionKey(from, to, tcpChannel)} ${startCount}`
+      lines.send(from, to, key, bytes?.length ?? 0, arriveAt)
+    }
   }
 
   /** Adds a fault to each link. Returns a function that removes it. */

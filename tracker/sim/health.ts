@@ -2,7 +2,7 @@
 // clients get (testing/health-checker.ts).
 
 import { HealthChecker, type Probe } from '@skep/testing/health-checker.ts'
-import { describeHealth, healthOf, SLOT_COUNT } from '@skep/wire/tracker/health.ts'
+import { describeHealth, type Health, healthOf, SLOT_COUNT } from '@skep/wire/tracker/health.ts'
 import { sumRequestCounts } from '../announce/counts.ts'
 import { sumCounters } from '../frontend/udp/socket/counters.ts'
 import { REQUEST_TIMEOUT_MS } from './host.ts'
@@ -20,6 +20,8 @@ const EVENT_OFFSET = 80
 export class HealthDisplays {
   /** The summary that the last replica to be read has displayed. */
   lastText = ''
+  /** What each node has displayed last. */
+  readonly healthByNode = new Map<SimulatedNode, Health>()
   private readonly checker = new HealthChecker()
   private readonly nodes: readonly SimulatedNode[]
   private readonly attemptsByRequest = new Map<string, Probe[]>()
@@ -63,13 +65,16 @@ export class HealthDisplays {
       const { member, frontEnd, clock } = node
       if (clock.isPaused) continue
       this.unreadNodes.delete(node)
+      this.healthByNode.delete(node)
       if (member === null || frontEnd === null) continue
       const replicas = member.measureMemberStates({
         ...sumRequestCounts([frontEnd.requestCounts]),
         udp: sumCounters([frontEnd.udpEventCounts]),
         http: undefined,
       })
-      this.lastText = describeHealth(healthOf([{ slots: SLOT_COUNT, replicas }]))[0]
+      const health = healthOf([{ slots: SLOT_COUNT, replicas }])
+      this.healthByNode.set(node, health)
+      this.lastText = describeHealth(health)[0]
       this.checker.addReading({
         replica: processNameOf(node),
         display: 'the status',

@@ -56,6 +56,7 @@ export interface Frame {
   readonly channel: number | null
   /** The connection that it would use in the TCP transport, even if it is simulated as a datagram. */
   readonly tcpChannel?: Channel
+  readonly bytes?: Uint8Array
   /** Its size under real load, where one batch holds the changes of many clients. */
   readonly sizeBytes?: number
   /**
@@ -100,6 +101,7 @@ export type NodeEnvironment = {
   /** The simulated backup restores, which all nodes share and the current leader performs. */
   readonly backupRestores: SimulatedBackupRestores
   readonly sharedPasskey: SimulatedPasskey
+  readonly snapshotBallastBytes: number
   readonly injectedBug: InjectedBug | null
   /** Reports the member's Raft ID. */
   onRaftIdAssigned(id: number): void

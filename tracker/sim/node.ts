@@ -18,6 +18,9 @@ export type ClusterOptions = {
   /** If true, peers that stop announcing expire during the simulation. */
   readonly silentPeersExpire: boolean
   readonly snapshotLogBytes: number
+  readonly snapshotPartBytes?: number
+  /** How much larger than its table each snapshot is (ballast.ts). */
+  readonly snapshotBallastBytes?: number
   readonly preferHighest: boolean
   readonly batchDelayMs: number
   readonly maxVoters: number
@@ -45,6 +48,8 @@ export type SimulatedNode = {
   member: SimulatedProcess | null
   frontEnd: FrontEnd | null
   startCount: number
+  /** True if the node is not restarted after a clean stop. */
+  staysStopped?: boolean
   /** True if the node is permanently gone and never returns under this member ID. */
   isPermanentlyGone: boolean
   /**
@@ -77,7 +82,7 @@ const REQUESTED_ID_BY_NAME: Readonly<Record<string, number>> = { r2: 18, r4: 18,
 /** Returns the options with which a node's replica starts, apart from the settings and shared buffers. */
 export function replicaOptionsOf(
   { name, joinsExistingCluster }: SimulatedNode,
-  { snapshotLogBytes, maxVoters, preferHighest, batchDelayMs }: ClusterOptions,
+  { snapshotLogBytes, snapshotPartBytes = 2048, maxVoters, preferHighest, batchDelayMs }: ClusterOptions,
   addresses: Pick<NonNullable<ReplicaOptions['cluster']>, 'address' | 'initialMembers' | 'joinAddresses'>,
 ) {
   return {
@@ -88,7 +93,7 @@ export function replicaOptionsOf(
     bootstrapLimits: TABLE_LIMITS,
     snapshotLogBytes,
     batchDelayMs,
-    snapshotPartBytes: 2048,
+    snapshotPartBytes,
     requestTimeoutMs: REQUEST_TIMEOUT_MS,
     raiseClusterVersionAfterMs: 0,
     cluster: {

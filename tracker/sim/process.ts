@@ -15,6 +15,7 @@ import type { ReplicaCommand, ReplicaThreadEvent } from '../replica-thread/messa
 import { startReplica } from '../replica-thread/startup.ts'
 import { collectReplicaStatus } from '../replica-thread/status.ts'
 import { clusterVersionEntry, growthEntry } from '../swarm/entries/entry.ts'
+import { addBallastToSnapshots } from './ballast.ts'
 import { plantBugInBackups, plantBugInComponents, plantBugInHost, plantBugInLog } from './canaries.ts'
 import { callAfter, replaceMethod } from './env/patch.ts'
 import { MEMBERSHIP_CHANGE_KINDS } from './env/trace.ts'
@@ -90,6 +91,12 @@ export class SimulatedProcess {
   }
   get appliedLogIndex(): number {
     return this.components?.member.replica.appliedIndex ?? 0
+  }
+  get firstLogIndex(): number {
+    return this.components?.log.firstIndex ?? 0
+  }
+  get isReceivingSnapshot(): boolean {
+    return Boolean(this.components?.snapshotTransfers?.receiver.status(this.environment.clock.now()).length)
   }
   /** True if the member has applied its whole log, so that no membership change is pending. */
   get hasAppliedWholeLog(): boolean {
@@ -195,6 +202,8 @@ export class SimulatedProcess {
     const loop = await createMainLoop(resources)
     if (this.isKilled) return
     if (environment.maxClusterVersion === NEXT_CLUSTER_VERSION) addNextRule(loop.components.swarmMachine)
+    if (environment.snapshotBallastBytes > 0)
+      addBallastToSnapshots(loop.components.swarmMachine, environment.snapshotBallastBytes)
     plantBugInComponents(injectedBug, loop.components)
     plantBugInBackups(injectedBug, loop.backups, loop.components)
     this.components = loop.components

@@ -100,6 +100,8 @@ export class Client implements SimulatedClient {
   private requestCount = 0
   /** Number of successful responses. */
   successfulResponseCount = 0
+  /** Number of error responses. */
+  errorCount = 0
   /** Time of the last response to `started`. */
   lastJoinAtMs = Number.NEGATIVE_INFINITY
   /** Start of the first request since the last successful one, or Infinity if there is none. */
@@ -308,6 +310,7 @@ export class Client implements SimulatedClient {
         this.sendOrRetryRequest()
         return
       case 'error':
+        this.errorCount++
         // This request was rejected and never appended to the log, but a retry that went to another member
         // may still take effect.
         if (this.plannedAnnounce !== null) this.swarmState = 'unknown'

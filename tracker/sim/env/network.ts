@@ -59,6 +59,8 @@ const DATAGRAM_CHANNEL = -1
 
 export class Network<T> {
   conditions: NetworkConditions = RELIABLE_CONDITIONS
+  /** If set, it decides when each message arrives, in place of the delays of `conditions`. */
+  carry: ((from: number, to: number, payload: T, arriveAt: (ms: number) => void) => void) | null = null
   private readonly clock: VirtualClock
   private readonly random: Random
   private readonly events: NetworkEvents<T>
@@ -162,20 +164,24 @@ export class Network<T> {
     channel = DATAGRAM_CHANNEL,
   ): void {
     const { conditions, random, clock } = this
+    const connection = lane?.connection
+    link.waiting++
+    const arriveAt = (ms: number): void => {
+      this.arrivedMs = Math.max(this.arrivedMs, ms)
+      clock.after(ms - clock.now(), () => {
+        link.waiting--
+        const sameConnection = lane?.connection === connection
+        const arrives = !link.cut && sameConnection
+        this.report(arrives ? 'delivered' : link.cut ? 'cut' : 'lost', from, to, payload)
+        if (arrives) this.events.deliver(from, to, payload)
+        else if (channel !== DATAGRAM_CHANNEL && sameConnection) this.break(from, to, channel)
+      })
+    }
+    if (this.carry !== null) return this.carry(from, to, payload, arriveAt)
     const start = Math.max(clock.now(), link.clearMs)
     let at = start + conditions.delayMs + random.exponential(conditions.jitterMs)
     if (lane !== null) lane.lastMs = at = Math.max(at, lane.lastMs)
-    const connection = lane?.connection
-    link.waiting++
-    this.arrivedMs = Math.max(this.arrivedMs, at)
-    clock.after(at - clock.now(), () => {
-      link.waiting--
-      const sameConnection = lane?.connection === connection
-      const arrives = !link.cut && sameConnection
-      this.report(arrives ? 'delivered' : link.cut ? 'cut' : 'lost', from, to, payload)
-      if (arrives) this.events.deliver(from, to, payload)
-      else if (channel !== DATAGRAM_CHANNEL && sameConnection) this.break(from, to, channel)
-    })
+    arriveAt(at)
   }
 
   private report(result: DeliveryEvent, from: number, to: number, payload: T): void {

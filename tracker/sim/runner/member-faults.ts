@@ -111,7 +111,7 @@ export class MemberFaults {
     return { description: 'is down', start }
   }
 
-  private starvation(pauseMs: number, runMs: number): MemberFault {
+  starvation(pauseMs: number, runMs: number): MemberFault {
     const { cluster, node } = this
     const pause = () => {
       cluster.pauseNode(node)

@@ -10,9 +10,10 @@ import type { InjectedBug } from '../host.ts'
 import { SimulatedImport } from '../passkeys.ts'
 import { describePlan, type Fault, FaultInjector, type FaultPlan, randomFaultPlan } from './faults.ts'
 import { LivenessScenario } from './liveness.ts'
+import { clusterOptionsOf, type Plan, PlannedScenario, planOf } from './planned.ts'
 import { SequenceScenario } from './sequences.ts'
 
-export type RunMode = 'safety' | 'liveness' | 'intermittent' | 'sequences'
+export type RunMode = 'safety' | 'liveness' | 'intermittent' | 'sequences' | 'planned'
 
 export type RunOptions = {
   readonly seed: number
@@ -22,7 +23,7 @@ export type RunOptions = {
   readonly injectedBug: InjectedBug | null
   /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
-  /** `safety`, the default, has the faults of faults.ts. The other modes have those of member-faults.ts. */
+  /** `safety`, the default, has the faults of faults.ts. `planned` has none, and the others have those of member-faults.ts. */
   readonly mode?: RunMode
   readonly printTraceLine: ((line: string) => void) | null
 }
@@ -89,6 +90,7 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   const { mode = 'safety' } = options
   const checksLiveness = mode !== 'safety'
   const jumps = plan.enabledFaultKinds.includes('jumpClock')
+  const plannedWork = mode === 'planned' ? planOf(options.seed, random, options.memberCount) : null
   const cluster = new Cluster({
     seed: random.nextUint32(),
     memberCount: options.memberCount,
@@ -107,6 +109,7 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
     maxClockDriftFraction: jumps ? 0 : random.pick([0, 0.005, 0.04]),
     ...(mode === 'intermittent' && LIGHT_WORKLOAD),
     ...(mode === 'sequences' && { ...LIGHT_WORKLOAD, clientCount: options.memberCount }),
+    ...(plannedWork && clusterOptionsOf(plannedWork, options.memberCount)),
     injectedBug: options.injectedBug,
     floodThreshold: 0,
     raftCore: await sharedRaftCoreWithRandom(random.fork()),
@@ -115,15 +118,20 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   const { checkers, trace, clock } = cluster
   // Use a separate random generator, so that these choices do not shift the run's other draws.
   const features = new Random(~options.seed)
-  cluster.sharedPasskey.enabled = features.chance(0.6)
+  // The joins of the planned mode would fill the small accounting tables.
+  cluster.sharedPasskey.enabled = features.chance(0.6) && plannedWork === null
   cluster.sharedPasskey.import = features.chance(0.4) ? new SimulatedImport() : null
-  cluster.startNodesAndClients()
-  // In 80% of the runs, wait for the first leader before injecting faults.
-  if (random.chance(0.8) || checksLiveness)
-    await runUntil(cluster, () => cluster.leaderNodeNumber() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
-  const faultPeriod = checksLiveness
-    ? await runLivenessScenario(cluster, random.fork(), options)
-    : await runPassingFaults(cluster, plan, random.fork(), options.faultPeriodTicks)
+  if (plannedWork === null) {
+    cluster.startNodesAndClients()
+    // In 80% of the runs, wait for the first leader before injecting faults.
+    if (random.chance(0.8) || checksLiveness)
+      await runUntil(cluster, () => cluster.leaderNodeNumber() !== 0 || clock.now() > BOOTSTRAP_TIMEOUT_MS)
+  }
+  const faultPeriod = plannedWork
+    ? await runPlannedWork(cluster, random.fork(), plannedWork)
+    : checksLiveness
+      ? await runLivenessScenario(cluster, random.fork(), options)
+      : await runPassingFaults(cluster, plan, random.fork(), options.faultPeriodTicks)
   const recoveryMs = checkers.firstViolation === null ? await healAndAwaitRecovery(cluster) : 0
   cluster.destroyRaftGroups()
   if (checkers.firstViolation?.includes(RaftPanic.name)) sharedRaftCore = null
@@ -149,6 +157,15 @@ async function runPassingFaults(cluster: Cluster, plan: FaultPlan, random: Rando
   await runUntil(cluster, () => cluster.clock.nextDueMs() > ends)
   faults.stop()
   return { description: describePlan(plan), faultCount: faults.startedFaultCount, longestJoinGapMs: 0 }
+}
+
+async function runPlannedWork(cluster: Cluster, random: Random, plan: Plan) {
+  await new PlannedScenario(cluster, random, (done) => runUntil(cluster, done), plan).run()
+  return {
+    description: `${plan.operation} on ${plan.network.description}`,
+    faultCount: 0,
+    longestJoinGapMs: 0,
+  }
 }
 
 async function runLivenessScenario(cluster: Cluster, random: Random, { mode, faultPeriodTicks }: RunOptions) {

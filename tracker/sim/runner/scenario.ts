@@ -1,4 +1,4 @@
-// What the scenarios in liveness.ts and sequences.ts share: running a cluster for a time, under a check.
+// What the scenarios in liveness.ts, sequences.ts and planned.ts share: running a cluster for a time, under a check.
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from '../cluster.ts'
@@ -7,7 +7,7 @@ import type { Cluster } from '../cluster.ts'
 export const MAX_JOIN_GAP_MS = 10_000
 export const CHECK_INTERVAL_MS = 100
 
-type RunUntil = (done: () => boolean) => Promise<void>
+export type RunUntil = (done: () => boolean) => Promise<void>
 
 export class Scenario {
   /** The faults so far, for a failure report. */

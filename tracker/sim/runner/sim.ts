@@ -14,6 +14,7 @@ const MODE_DESCRIPTIONS: Record<RunMode | 'floods', string> = {
   liveness: 'faults of a minority last, and joins at the majority must succeed',
   intermittent: 'those faults come and go, and elections must stay rare',
   sequences: 'faults overlap, move between members and follow faults of all members',
+  planned: 'no faults: planned work on ordinary networks must cause no election, failed join or alarm',
   floods: 'three members limit a flood of announces, and must store all other clients',
 }
 
