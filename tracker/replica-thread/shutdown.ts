@@ -77,7 +77,7 @@ export class ReplicaShutdown {
   }
 
   /**
-   * Returns true if a requested shutdown can finish: any leadership transfer has ended and all accepted
+   * Returns true if a requested shutdown can finish: any leadership transfer has a winner and all accepted
    * changes have an outcome, or the deadline has passed. Starts the transfer if needed.
    */
   advance(): boolean {
@@ -91,7 +91,7 @@ export class ReplicaShutdown {
       stopRequest.isTransferStartedOrUnneeded = true
       void member.transferLeadership(0, 'stop', nowMs)
     }
-    if (member.isTransferringLeadership) return false
+    if (member.isTransferringLeadership || member.leadershipTransfers.isElectionPending) return false
     return changeFeed.idle || member.isRemovedFromCluster
   }
 

@@ -65,7 +65,7 @@ function atBothEnds(text: string): string[] {
 const FAULTS: [description: string, cause: string, Network][] = [
   ['is cut', 'silent', DOWN],
   ['is cut in one direction', 'silent', (from) => (from === 1 ? Infinity : 0)],
-  ['has a long round trip', 'slow', () => 250],
+  ['has a long round trip', 'slow', () => 300],
   ['is slow in one direction', 'slow', (from) => (from === 1 ? 2000 : 0)],
   [
     'has a stuck connection',
@@ -89,7 +89,8 @@ test('a new link has no cause while it proves itself', () => {
 
 test('a link that has never worked is silent, but only until its probes are on time', () => {
   const { run } = startPair(1000, 0)
-  assert.deepEqual(run(5000, DOWN), atBothEnds('bad (silent), faults: 0'))
+  assert.deepEqual(run(5000, DOWN), atBothEnds('unsteady (silent), faults: 0'))
+  assert.deepEqual(run(2000, DOWN), atBothEnds('bad (silent), faults: 0'))
   assert.deepEqual(run(1000), atBothEnds('bad, faults: 0'))
 })
 
@@ -108,6 +109,24 @@ test('a link between continents is good, and the round trip excludes the time fo
     atBothEnds('good, faults: 0'),
   )
   assert.equal(monitors[0]!.measuredBy(1, now())[0]!.rttMs, 300)
+})
+
+test('one retransmission makes a short link late, but not a link between continents', () => {
+  const stateAfterDelay = (oneWayMs: number): string => {
+    const { run } = startPair()
+    run(10_000, () => oneWayMs)
+    run(500, (from, channel) => oneWayMs + (from === 1 && channel === APPENDS_CHANNEL ? 600 : 0))
+    return run(1000, () => oneWayMs)[1]!.split(/[ ,]/)[0]!
+  }
+  assert.deepEqual([stateAfterDelay(0), stateAfterDelay(150)], ['unsteady', 'good'])
+})
+
+test('the silence of a process is not held against the link to its successor', () => {
+  const { run, monitors, now } = startPair()
+  run(10_000, DOWN)
+  monitors[0]!.recordOf(2)!.recordRestart(now())
+  assert.match(run(3000, DOWN)[0]!, /^unsteady.*faults: 1/)
+  assert.equal(run(4000)[0], 'good, faults: 1')
 })
 
 test('the acceptable round trip follows the keepalive', () => {

@@ -13,8 +13,15 @@ import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type Lin
 const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
 
 /** A link as both of its ends have measured it. The worse result counts. */
-export type LinkQuality = Omit<LinkMeasurement, 'id' | 'cause' | 'rttMs'>
-const NO_HISTORY = { delaysRequests: true, badMs: 0, goodMs: 0, faultAgesMs: [], transferCount: 0 }
+export type LinkQuality = Omit<LinkMeasurement, 'id' | 'rttMs'>
+const NO_HISTORY = {
+  cause: 'silent' as const,
+  delaysRequests: true,
+  badMs: 0,
+  goodMs: 0,
+  faultAgesMs: [],
+  transferCount: 0,
+}
 
 export type LinkMonitorOptions = {
   readonly memberId: number
@@ -40,7 +47,7 @@ export class LinkMonitor {
   /** The last reported cause of each link that has not been good since. */
   private readonly reportedCauses = new Map<number, string>()
   private isDiskUnfit = false
-  private isStopping = false
+  private hasAnnouncedStop = false
 
   constructor(options: LinkMonitorOptions) {
     this.options = options
@@ -86,13 +93,18 @@ export class LinkMonitor {
 
   /** Tells all members that the coming silence is a clean stop. */
   announceStop(nowMs: number): void {
-    this.isStopping = true
+    this.hasAnnouncedStop = true
     this.sendProbes([CONTROL_CHANNEL], nowMs)
   }
 
   /** Returns true if member `id` reports that this member's snapshot is arriving. */
   isReceivingSnapshot(id: number, nowMs: number): boolean {
     return this.records.get(id)?.report(nowMs)?.snapshotSenderId === this.options.memberId
+  }
+
+  /** Returns true if member `id` has announced a clean stop. */
+  isStopping(id: number, nowMs: number): boolean {
+    return this.records.get(id)?.report(nowMs)?.isStopping === true
   }
 
   /** Returns true if member `id` reports that its leader serves it. */
@@ -156,7 +168,7 @@ export class LinkMonitor {
       links: this.measuredBy(memberId, nowMs).filter(({ id }) => voters.includes(id)),
       isDiskUnfit: this.isDiskUnfit,
       isServed: this.options.isServed(),
-      isStopping: this.isStopping,
+      isStopping: this.hasAnnouncedStop,
       snapshotSenderId: this.options.snapshotSenderId(),
       handover: this.handover?.term === term() ? this.handover : undefined,
     }
@@ -192,6 +204,7 @@ function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
   return {
     state: worse('state'),
     usability: worse('usability'),
+    cause: a.cause || b.cause,
     delaysRequests: a.delaysRequests || b.delaysRequests,
     badMs: Math.max(a.badMs, b.badMs),
     goodMs: Math.min(a.goodMs, b.goodMs),

@@ -13,7 +13,7 @@ import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
  * The longest round trips of a good and of a usable link, in keepalive intervals. A follower's lease takes
  * two round trips. It has gaps if they are longer than about 0.5, and never begins above 0.85.
  */
-const [GOOD_ROUND_TRIP, USABLE_ROUND_TRIP] = [0.4, 0.7]
+const [GOOD_ROUND_TRIP, USABLE_ROUND_TRIP] = [0.5, 0.7]
 // Durations in the unit that `timeUnitMs` returns.
 export const PROBE_INTERVAL = 0.5
 const SPELL_ENDS_AFTER = 1
@@ -21,7 +21,7 @@ const SPELL_ENDS_AFTER = 1
 const FAULT_AFTER = 1
 /** A link is bad once a spell has lasted this long, and good once it has been on time for this long. */
 export const SETTLED_AFTER = 2
-/** The transport has replaced a connection by then, so a channel that is still late has a lasting fault. */
+/** The transport has opened or replaced a connection by then, so a channel that is still late has a fault. */
 const STUCK_AFTER = 4
 
 const FAULT_MEMORY_MS = 3_600_000
@@ -70,16 +70,18 @@ export class LinkRecord {
   /** The last time at which the link could carry requests. */
   usableAtMs = Number.NEGATIVE_INFINITY
   private delaysRequests = true
-  /** The cause that is displayed. No decision depends on it. */
+  /** The cause that is displayed. Decisions depend only on whether there is one. */
   private cause: LinkCause | '' = ''
   private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number }
   /** True if the link has been on time, and then late again, within the latest spell. */
   private hasRelapsed = false
-  private spell: Spell | null
+  private spell: Spell | null = null
   /** The end of each recent fault, newest first. */
   private faultsAtMs: number[] = []
   private transfersAtMs: number[] = []
   private cleanStopAtMs = Number.NEGATIVE_INFINITY
+  /** Until this time, a link to a new process is not expected to work. */
+  private connectByMs = 0
 
   constructor(id: number, keepaliveMs: number, nowMs: number) {
     this.id = id
@@ -87,8 +89,7 @@ export class LinkRecord {
     this.unitMs = timeUnitMs(keepaliveMs)
     this.lateAtMs = this.unusableAtMs = nowMs
     this.lastSeenCause = { cause: 'silent', sinceMs: nowMs }
-    // Members start at different times, so a link that has never worked has not failed.
-    this.spell = { sinceMs: nowMs, fault: 'excused', isBulkOnly: false }
+    this.startConnecting(nowMs)
   }
 
   /** Returns the echo for the next probe on a channel. */
@@ -129,7 +130,8 @@ export class LinkRecord {
     if (isDiskUnfit || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
     else this.usableAtMs = nowMs
     this.delaysRequests = isDiskUnfit || late.some((channel) => channel !== BULK_CHANNEL)
-    if (cause !== '') {
+    if (this.isConnecting && nowMs < this.connectByMs) this.lateAtMs = nowMs
+    else if (cause !== '') {
       const spell = this.recordLateness(nowMs, false)
       spell.isBulkOnly &&= !this.delaysRequests && !areRequestsDelayed
     } else {
@@ -154,8 +156,26 @@ export class LinkRecord {
   /** Records that the other end has restarted, which is a fault however brief it was. */
   recordRestart(nowMs: number): void {
     this.recordFault(nowMs)
+    this.startConnecting(nowMs)
+  }
+
+  /** Forgets the probes of an earlier process, whose silence says nothing about the link to the new one. */
+  private startConnecting(nowMs: number): void {
     this.channels = CHANNELS.map(newChannelRecord)
     this.lastReport = null
+    this.spell = null
+    this.connectByMs = nowMs + STUCK_AFTER * this.unitMs
+    this.hasRelapsed = false
+  }
+
+  /** True until a probe has made the round trip on each channel. */
+  private get isConnecting(): boolean {
+    return this.channels.some(({ confirmedAtMs }) => confirmedAtMs === Number.NEGATIVE_INFINITY)
+  }
+
+  /** The round trip of the path itself. A lost packet delays only one of the connections. */
+  get pathRoundTripMs(): number {
+    return Math.min(...this.channels.map(({ rttMs }) => rttMs))
   }
 
   measure(nowMs: number): LinkMeasurement {
@@ -196,20 +216,22 @@ export class LinkRecord {
   }
 
   private isLate(channel: number, nowMs: number): boolean {
-    const { confirmedAtMs, rttMs } = this.channels[channel]!
-    return nowMs - confirmedAtMs > this.maxEchoAgeMs || rttMs > GOOD_ROUND_TRIP * this.keepaliveMs
-  }
-
-  /** Returns true if the next echo is overdue even for the channel's last round trip. */
-  private isSilent(channel: number, nowMs: number): boolean {
-    const { confirmedAtMs, rttMs } = this.channels[channel]!
-    return nowMs - confirmedAtMs - rttMs > this.maxEchoAgeMs
+    return this.isSilent(channel, nowMs) || this.isSlowerThan(GOOD_ROUND_TRIP, channel)
   }
 
   private isUnusable(channel: number, nowMs: number): boolean {
-    return (
-      this.isSilent(channel, nowMs) || this.channels[channel]!.rttMs > USABLE_ROUND_TRIP * this.keepaliveMs
-    )
+    return this.isSilent(channel, nowMs) || this.isSlowerThan(USABLE_ROUND_TRIP, channel)
+  }
+
+  /** Returns true if the next echo is overdue even for the path's round trip and a retransmission. */
+  private isSilent(channel: number, nowMs: number): boolean {
+    return nowMs - this.channels[channel]!.confirmedAtMs > this.maxEchoAgeMs + 2 * this.pathRoundTripMs
+  }
+
+  /** TCP takes a little more than a round trip to repair a loss, which can happen in both directions. */
+  private isSlowerThan(keepalives: number, channel: number): boolean {
+    const pathMs = this.pathRoundTripMs
+    return Math.max(pathMs, this.channels[channel]!.rttMs - 2 * pathMs) > keepalives * this.keepaliveMs
   }
 
   private networkCause(late: readonly number[], judgedCount: number, nowMs: number): LinkCause | '' {
@@ -237,7 +259,9 @@ export class LinkRecord {
 
   private recordLateness(nowMs: number, isFault: boolean): Spell {
     this.lateAtMs = nowMs
-    const spell = (this.spell ??= { sinceMs: nowMs, fault: 'not yet', isBulkOnly: true })
+    // Members start at different times, so a link that has not worked yet has not failed.
+    const fault = this.isConnecting ? 'excused' : 'not yet'
+    const spell = (this.spell ??= { sinceMs: nowMs, fault, isBulkOnly: true })
     if (spell.fault === 'added') this.faultsAtMs[0] = nowMs
     if (spell.fault === 'not yet' && (isFault || nowMs - spell.sinceMs >= FAULT_AFTER * this.unitMs))
       this.addFault(spell, nowMs)

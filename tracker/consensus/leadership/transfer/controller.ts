@@ -49,7 +49,6 @@ const REASONS: Record<TransferRule | TransferCause, (follower: string) => string
   'slow disk': () => "the leader's disk is slow",
   'lease released': () => 'an earlier transfer has failed',
   'bad link': (follower) => `the leader's link to ${follower} is bad`,
-  'unsteady link': (follower) => `the leader's link to ${follower} keeps failing`,
   'highest ID': () => 'a voter with a higher ID is ready to lead',
 }
 
@@ -101,6 +100,15 @@ export class LeadershipTransfers {
 
   get inProgress(): boolean {
     return this.activeTransfer !== null
+  }
+
+  /** True while the election of a transfer may need this member, as a voter or as the target. */
+  get isElectionPending(): boolean {
+    const { links, candidacy, options, raftStatus, replica, term } = this.member
+    const { handover } = links
+    if (raftStatus.role === 'leader') return !replica.isLeader
+    if (handover === undefined || handover.term < candidacy.lastKnownLeaderTerm) return false
+    return term > handover.term || handover.targetId === options.memberId
   }
 
   /** Call it when the leader changes, before the candidacy learns of that. */
@@ -259,7 +267,7 @@ export class LeadershipTransfers {
   }
 
   private observe(nowMs: number): LeaderView {
-    const { options, replica, peers, diskHealth, diskStallHandler, ignoredVoters } = this.member
+    const { options, replica, peers, diskHealth, diskStallHandler, ignoredVoters, links } = this.member
     const { writeTimer, isDiskFailing, lacksWritableMajority } = diskStallHandler
     const fasterIds = diskStallHandler.fasterMajority(nowMs)
     const disk = isDiskFailing && !lacksWritableMajority ? 'failed' : writeTimer.speed(nowMs)
@@ -278,14 +286,16 @@ export class LeadershipTransfers {
             (recentActive || silentMs < options.keepaliveMs / 2) &&
             match + MAX_NEXT_LEADER_LAG_ENTRIES >= replica.status.lastIndex &&
             diskHealth.canWriteToDisk(id, nowMs) &&
-            !ignoredVoters.has(id),
+            !ignoredVoters.has(id) &&
+            !links.isStopping(id, nowMs) &&
+            replica.confState.voters.includes(id),
           disk:
             fasterIds.includes(id) && match >= replica.appliedIndex
               ? 'faster'
               : isSimilar
                 ? 'similar'
                 : 'slower',
-          isReceivingSnapshot: this.member.links.isReceivingSnapshot(id, nowMs),
+          isReceivingSnapshot: links.isReceivingSnapshot(id, nowMs),
         }
       }),
       disk,

@@ -13,7 +13,7 @@ const CONFIRMATION_MS = 4000
 const REPAIR_WAITS_MS = [0, CONFIRMATION_MS, 300_000, 1_500_000]
 /** The limit of that wait for a follower that is not served at all, and for a slow disk. */
 const MAX_URGENT_WAIT_MS = 60_000
-/** How long a link must work before a transfer that is not urgent, after 0, 1, 2 or more setbacks. */
+/** How long a link must work before a transfer to the highest ID, after 0, 1, 2 or more faults. */
 const HOLDS_MS = [0, 60_000, 300_000, 1_500_000]
 /** A fault that has ended within this time still counts as the present one. */
 const PRESENT_FAULT_MS = 10_000
@@ -21,7 +21,7 @@ const PRESENT_FAULT_MS = 10_000
 /** Another voter, as the leader sees it. */
 export type Voter = {
   readonly id: number
-  /** It is active, nearly caught up, able to write to its disk and not cut off. */
+  /** It is active, nearly caught up, able to write to its disk, not cut off, and not about to stop or leave. */
   readonly isAvailable: boolean
   /**
    * Its disk compared with the leader's. `faster` means that a majority is much faster, and it is one of
@@ -84,26 +84,17 @@ const RULES = {
 
   // One follower is cut off from the leader, but not from the target. If that happens to the same follower
   // under each leader, its own network is at fault, and further transfers wait.
-  'bad link': (view) =>
-    repairs(view, (leaderLink, targetLink, setbacks) => {
-      if (leaderLink.state !== 'bad') return null
-      const [faultAgeMs = Infinity] = targetLink.faultAgesMs
-      const waitMs = stepOf(REPAIR_WAITS_MS, setbacks)
-      // One late probe does not start a long wait again.
-      const workingMs = targetLink.goodMs < CONFIRMATION_MS ? targetLink.goodMs : faultAgeMs
-      return {
-        requiredMs: leaderLink.usability === 'good' ? waitMs : Math.min(waitMs, MAX_URGENT_WAIT_MS),
-        elapsedMs: Math.min(leaderLink.badMs, workingMs),
-      }
-    }),
-
-  // The leader's link to a follower fails again and again, each time too briefly for the rule above, while
-  // the target's link has been on time throughout.
-  'unsteady link': (view) =>
-    repairs(view, ({ faultAgesMs: [lastMs = Infinity, previousMs = Infinity] }, { goodMs }, setbacks) => {
-      if (lastMs > PRESENT_FAULT_MS || previousMs > goodMs) return null
-      return { requiredMs: stepOf(HOLDS_MS, setbacks), elapsedMs: goodMs }
-    }),
+  'bad link': (view) => {
+    // A snapshot would start again after each transfer.
+    const followers = view.others.filter(({ isReceivingSnapshot }) => !isReceivingSnapshot)
+    return successorsOf(view).flatMap((target) => {
+      const gains = followers.flatMap(({ id }) => repairOf(view, target.id, id) ?? [])
+      if (gains.length === 0 || !isFit(view, target)) return []
+      // The transfer is due once the waits of more followers have ended than the target would lose.
+      gains.sort((a, b) => remainingMs(a.wait) - remainingMs(b.wait))
+      return gains[lostFollowersOf(view, target.id)] ?? []
+    })
+  },
 
   'highest ID': (view) => {
     const { leaderId, linkBetween, rankOf } = view
@@ -152,31 +143,19 @@ function fasterIdsOf(view: LeaderView): number[] {
   return successorsOf(view).flatMap(({ id, disk }) => (disk === 'faster' ? id : []))
 }
 
-/**
- * Returns the targets that would serve more followers than they would lose. `waitToReplace` compares the
- * leader's link to a follower with the target's good link to it, and returns null if it is no worse.
- */
-function repairs(
-  view: LeaderView,
-  waitToReplace: (leaderLink: LinkQuality, targetLink: LinkQuality, setbacks: number) => Wait | null,
-): Target[] {
-  const { leaderId, linkBetween, others } = view
-  // A snapshot can fill a link, and would start again after each transfer.
-  const followers = others.filter(({ isReceivingSnapshot }) => !isReceivingSnapshot)
-  return successorsOf(view).flatMap((target) => {
-    const gains = followers.flatMap(({ id }) => {
-      if (id === target.id) return []
-      const [leaderLink, targetLink] = [linkBetween(leaderId, id), linkBetween(target.id, id)]
-      if (targetLink.state !== 'good') return []
-      const setbacks = setbacksOf(leaderLink, targetLink, attemptsFor(view, id))
-      const wait = waitToReplace(leaderLink, targetLink, setbacks)
-      return wait ? { targetId: target.id, followerId: id, wait } : []
-    })
-    if (gains.length === 0 || !isFit(view, target)) return []
-    // The transfer is due once the waits of more followers have ended than the target would lose.
-    gains.sort((a, b) => remainingMs(a.wait) - remainingMs(b.wait))
-    return gains[lostFollowersOf(view, target.id)] ?? []
-  })
+/** Returns when a target should replace the leader for a follower's sake, or null if it is no better. */
+function repairOf(view: LeaderView, targetId: number, followerId: number): Required<Target> | null {
+  if (followerId === targetId) return null
+  const leaderLink = view.linkBetween(view.leaderId, followerId)
+  const targetLink = view.linkBetween(targetId, followerId)
+  // A bad link without a cause is on time, and only has to prove itself.
+  if (leaderLink.state !== 'bad' || leaderLink.cause === '' || targetLink.state !== 'good') return null
+  const [faultAgeMs = Infinity] = targetLink.faultAgesMs
+  const waitMs = stepOf(REPAIR_WAITS_MS, setbacksOf(leaderLink, targetLink, attemptsFor(view, followerId)))
+  // One late probe does not start a long wait again.
+  const workingMs = targetLink.goodMs < CONFIRMATION_MS ? targetLink.goodMs : faultAgeMs
+  const requiredMs = leaderLink.usability === 'good' ? waitMs : Math.min(waitMs, MAX_URGENT_WAIT_MS)
+  return { targetId, followerId, wait: { requiredMs, elapsedMs: Math.min(leaderLink.badMs, workingMs) } }
 }
 
 /** Returns how many signs there are that a transfer would not serve the follower for long. */
