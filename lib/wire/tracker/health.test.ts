@@ -146,6 +146,8 @@ for (const [name, letters, rows, expected] of [
   ['a replica has just frozen', 'UUP', ['-xg', 'g-g', 'gx-'], []],
   ['a replica has just started', 'UwP', ['-ug', 'u-u', 'gx-'], []],
   ['one member has noticed that a replica is back', 'UwP', ['-rg', 'u-u', 'gx-'], []],
+  ['a replica that is back has connected only to its neighbor', 'UUP', ['-gg', 'g-u', 'gx-'], []],
+  ['a distant learner serves', 'UPL', ['-g', 'g-', 'ss-'], []],
   ['this replica is cut off', 'wdd', ['-xx', '', ''], []],
   ['a disk fails', 'UfP', ['-dg', 'd-d', 'gs-'], []],
 ] as const)

@@ -144,9 +144,8 @@ export function healthOf(shards: readonly ShardState[] = []): Health {
       const affected = replicas.filter(({ reachable, fault }) => reachable && fault === kind)
       if (affected.length > 0) add(kind, affected)
     }
-    // A replica that is down and a disk that fails are problems of their own, and not of the network.
     for (const { ends, state, cause } of linksBetween(replicas))
-      if (state === 'bad' && cause && cause !== 'disk' && ends.every((end) => isRunning(end, replicas)))
+      if (state === 'bad' && cause && isLinkAtFault(ends, cause, replicas))
         problems.push({ kind: 'bad_link', shard: id, replicas: ends.map(nameOf), cause })
     // A shard that is cut off may still serve clients by its old configuration.
     if (configBehind) add('config_behind')
@@ -216,6 +215,26 @@ export function describeHealth(
       return isSharded ? `${messages.shard} ${shard}: ${text}` : text
     }),
   ]
+}
+
+/** True if a bad link is a problem of the network that matters. */
+function isLinkAtFault(
+  [one, other]: readonly [ReplicaState, ReplicaState],
+  cause: LinkCause,
+  replicas: readonly ReplicaState[],
+): boolean {
+  // Both ends notice a silence. If only one reports it, the other has just started and is still connecting.
+  const isConnecting =
+    cause === 'silent' &&
+    [linkFrom(one, other), linkFrom(other, one)].some((link) => link?.state === 'unsteady')
+  // A learner has no vote, so its links matter only for its own clients.
+  const needsLinks = (end: ReplicaState) => end.voter || !end.serving || failsRequests(end)
+  // A replica that is down and a disk that fails are problems of their own.
+  return (
+    cause !== 'disk' &&
+    !isConnecting &&
+    [one, other].every((end) => needsLinks(end) && isRunning(end, replicas))
+  )
 }
 
 function nameOf({ name, address = '' }: ReplicaState): string {
