@@ -55,6 +55,7 @@ const EXPECTED_VIOLATIONS: Record<
   'heartbeats-await-disk': [/flapping|no liveness/, null, { mode: 'liveness' }],
   'prefers-sick-members': [/flapping|no liveness/, null, { mode: 'liveness' }],
   'never-backs-off': [/flapping/, null, { mode: 'intermittent' }],
+  'blames-new-links': [/not calm/, null, { mode: 'planned' }],
   'breaks-lease-promise': [/holds a lease in term/, ['lateFrames']],
   'hides-failed-requests': [/said "healthy".* % of the clients/, ['jumpClock'], { faultPeriodTicks: 400 }],
   'backs-up-without-lease': [/a backup of m\d+ .* lacks entry/],

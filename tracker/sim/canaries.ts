@@ -103,6 +103,10 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'prefers-sick-members': ({ member }) =>
     distortLinks(member.links, { state: 'good', usability: 'good', faultAgesMs: [] }),
   'never-backs-off': ({ member }) => distortLinks(member.links, { faultAgesMs: [], transferCount: 0 }),
+  'blames-new-links': ({ member }) =>
+    callAfter(member, 'onMemberStarted', (id) =>
+      Object.assign(member.links.recordOf(id) ?? {}, { connectByMs: 0 }),
+    ),
   'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>
     callAfter(swarmMachine, 'snapshot', () => {

@@ -502,7 +502,7 @@ export class Cluster {
     node.callbacksDeferredByPause = []
     for (const other of this.nodes) {
       other.member?.transport?.onConnectionBroken(node.nodeNumber, BULK_CHANNEL)
-      if (how === 'process') other.member?.transport?.onProcessExit(node.nodeNumber)
+      if (how === 'process') this.connections.notifyOfExit(node.nodeNumber, other)
     }
     this.connections.releaseTakenOverAddresses(node.nodeNumber)
     node.disk = node.disk.crash(how)

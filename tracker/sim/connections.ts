@@ -4,7 +4,7 @@
 
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
-import { CHANNELS } from '../consensus/transport/frames/types.ts'
+import { CHANNELS, CONTROL_CHANNEL } from '../consensus/transport/frames/types.ts'
 import type { Lines } from './env/lines.ts'
 import { Network, RELIABLE_CONDITIONS } from './env/network.ts'
 import type { Trace } from './env/trace.ts'
@@ -15,6 +15,7 @@ import type { SimulatedProcess } from './process.ts'
 const REDIAL_INTERVAL_MS = 150
 /** The mean time after which the TCP transport closes a silent connection. */
 const STUCK_CONNECTION_TIMEOUT_MS = 3500
+const CLOSING_FRAME: Frame = { channel: null, tcpChannel: CONTROL_CHANNEL, traceFields: [0, 0, 0, 0] }
 
 /** The state of a simulated node that decides whether connections to it work. */
 export type NodeConnectionState = {
@@ -75,6 +76,19 @@ export class Connections {
       const key = tcpChannel === undefined ? '' : `${this.connectionKey(from, to, tcpChannel)} ${startCount}`
       lines.send(from, to, key, bytes?.length ?? 0, arriveAt)
     }
+  }
+
+  /** Tells a node that the process on node `from` has ended. On lines, its last frames arrive before that. */
+  notifyOfExit(from: number, to: NodeConnectionState & { readonly nodeNumber: number }): void {
+    const { member, nodeNumber } = to
+    const { startCount } = this.options.nodeByNumber(from)
+    const notify = (): void => member?.transport?.onProcessExit(from, startCount)
+    const { network, options } = this
+    if (network.carry === null) notify()
+    else
+      network.carry(from, nodeNumber, CLOSING_FRAME, (ms) =>
+        options.clock.after(ms - options.clock.now(), notify),
+      )
   }
 
   /** Adds a fault to each link. Returns a function that removes it. */

@@ -45,6 +45,7 @@ export const INJECTED_BUG_DESCRIPTIONS = {
   'breaks-lease-promise': 'a follower votes although it has just echoed a heartbeat',
   'heartbeats-await-disk': 'a leader sends no heartbeats during a write',
   'prefers-sick-members': 'leadership returns to the preferred member although it is not fit to lead',
+  'blames-new-links': 'a link counts as bad while its connections are being opened',
   'backs-up-without-lease': 'a replica takes a backup although it is not serving',
   'shares-backup-names': 'two schedules give their backups the same names',
 } as const

@@ -330,8 +330,9 @@ export class SimulatedTransport implements ReplicaTransport {
     return admitted?.hasExited === false && admitted.nonce === nonce
   }
 
-  /** Called when the process on node `member` has ended. */
-  onProcessExit(member: number): void {
+  /** Called when a process on node `member` has ended. */
+  onProcessExit(member: number, startCount: number): void {
+    if (startCount < (this.latestStartCountByNode.get(member) ?? 0)) return
     for (const admitted of this.admittedProcessByMemberId.values())
       admitted.hasExited ||= admitted.nodeNumber === member
   }

@@ -177,7 +177,10 @@ export class Network<T> {
         else if (channel !== DATAGRAM_CHANNEL && sameConnection) this.break(from, to, channel)
       })
     }
-    if (this.carry !== null) return this.carry(from, to, payload, arriveAt)
+    if (this.carry !== null) {
+      this.carry(from, to, payload, arriveAt)
+      return
+    }
     const start = Math.max(clock.now(), link.clearMs)
     let at = start + conditions.delayMs + random.exponential(conditions.jitterMs)
     if (lane !== null) lane.lastMs = at = Math.max(at, lane.lastMs)

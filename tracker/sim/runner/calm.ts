@@ -41,7 +41,8 @@ export class CalmChecker {
     const { nodes, clock } = this.cluster
     for (const node of nodes) {
       this.watchStart(node)
-      ;(this.serves(node) ? this.servingAtMs : this.absentAtMs).set(node, clock.now())
+      if (!this.serves(node)) this.absentAtMs.set(node, clock.now())
+      if (node.member?.hasLease) this.servingAtMs.set(node, clock.now())
     }
     for (const node of nodes.filter((each) => this.serves(each))) {
       this.checkTerm(node)
@@ -63,6 +64,7 @@ export class CalmChecker {
   }
 
   private checkEvent(node: SimulatedNode, kind: string, name: string, detail: string): void {
+    if (process.env.EV) console.log(Math.round(this.cluster.clock.now()), node.name, kind, name, detail) // DEBUG
     if (kind === 'transfer') this.transferCount++
     const isNeeded = (): boolean => /stops|leaving/.test(detail) && this.neededTransferCount-- > 0
     if (kind === 'transfer failed' || (kind === 'transfer' && !/higher ID/.test(detail) && !isNeeded()))
@@ -71,6 +73,8 @@ export class CalmChecker {
 
   private checkTerm(node: SimulatedNode): void {
     const { term } = node.member!
+    if (this.cluster.trace.eventCountsByKind.get('elected')! > 1 + this.transferCount)
+      this.fail(node, 'the first start took several leaders')
     this.firstTerm ||= term - this.transferCount
     if (term > this.firstTerm + this.transferCount) this.fail(node, `term ${term} began without a transfer`)
   }
@@ -102,7 +106,7 @@ export class CalmChecker {
       kind === 'replica_down' ? replicas : [],
     )
     for (const other of nodes) {
-      const isLongDown = (this.servingAtMs.get(other) ?? Infinity) < recentlyMs && !other.member?.hasLease
+      const isLongDown = (this.servingAtMs.get(other) ?? Infinity) < recentlyMs
       if (isLongDown && !other.isPermanentlyGone && !shownDown.includes(other.name))
         this.fail(node, `the health does not show that ${other.name} is down or behind`)
     }

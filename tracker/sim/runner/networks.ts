@@ -25,8 +25,8 @@ export const NETWORKS = {
   continents: (random, memberCount) =>
     regions(random, memberCount, [80, 220, 300], { jitterMs: 40, loss: 0.01 }),
 
-  narrow: (random) => {
-    const [mbit, roundTripMs] = [random.pick([1, 4, 4, 20]), random.pick([2, 30, 100])]
+  narrow: (random, memberCount) => {
+    const [mbit, roundTripMs] = [random.pick([(memberCount - 1) / 2, 4, 4, 20]), random.pick([2, 30, 100])]
     return {
       description: `uplinks of ${mbit} Mbit/s with a queue of 1 s, and round trips of ${roundTripMs} ms`,
       uplinkBytesPerMs: mbit * BYTES_PER_MS_PER_MBIT,

@@ -7,6 +7,7 @@ import { SNAPSHOT_PART_BYTES } from '../../consensus/snapshot/transfer.ts'
 import { addBallastToBackup } from '../ballast.ts'
 import type { Cluster } from '../cluster.ts'
 import { Lines } from '../env/lines.ts'
+import { replaceMethod } from '../env/patch.ts'
 import type { ClusterOptions, SimulatedNode } from '../node.ts'
 import { CalmChecker } from './calm.ts'
 import { MemberFaults } from './member-faults.ts'
@@ -29,7 +30,7 @@ export type Plan = { readonly operation: (typeof OPERATIONS)[number]; readonly n
 
 /** The time before and after the operation, in which leadership moves to the highest ID. */
 const SETTLING_MS = 15_000
-const IDLE_MS = 120_000
+const IDLE_MS = 60_000
 const MAX_STEP_MS = 120_000
 /** A bulk transfer fills its line for this long, unless that takes more than `MAX_BULK_BYTES`. */
 const [BULK_MS, MAX_BULK_BYTES] = [27_000, 13_600_000]
@@ -83,9 +84,10 @@ export class PlannedScenario extends Scenario {
     const { cluster, plan, random } = this
     const { operation, network } = plan
     cluster.makeClientNetworkLossless()
+    this.routeOnlyToReadyMembers()
     for (const client of cluster.clients) {
       client.joinRepeatedlyAt(client.clientNumber)
-      if (client.clientNumber <= cluster.nodes.length) client.startRequesting()
+      client.startRequesting()
     }
     for (const { nodeNumber } of cluster.nodes) {
       const delayMs = random.below(operation === 'staggeredStart' ? 30_000 : 500)
@@ -101,7 +103,17 @@ export class PlannedScenario extends Scenario {
     await this.runCalmly(SETTLING_MS)
     for (const end of ends) end()
     for (const client of cluster.clients) client.joinRepeatedlyAt(0)
-    if (operation !== 'join') cluster.clients.at(-1)!.startRequesting()
+  }
+
+  /** Drops the requests to a process until it first holds a lease, as a Service does. */
+  private routeOnlyToReadyMembers(): void {
+    const { clientEnvironment, nodes } = this.cluster
+    const ready = new WeakSet<object>()
+    replaceMethod(clientEnvironment, 'send', (send) => (client, to, ...rest) => {
+      const member = nodes[to - 1]?.member
+      if (member?.hasLease) ready.add(member)
+      if (member && ready.has(member)) send(client, to, ...rest)
+    })
   }
 
   private nothing(): Promise<void> {
@@ -127,7 +139,6 @@ export class PlannedScenario extends Scenario {
     const { cluster } = this
     await this.waitForCompaction(1)
     cluster.startJoiningReplica('learner')
-    cluster.clients.at(-1)!.startRequesting()
     await this.awaitSnapshotAt(cluster.nodes.at(-1)!)
   }
 
