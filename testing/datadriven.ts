@@ -125,6 +125,11 @@ function parseCommand(line: string): Pick<Case, 'command' | 'args' | 'options'> 
   return { command: args[0]!, args: args.slice(1), options }
 }
 
+/** Returns each input line of a case as a command of its own. */
+export function inputCommands(c: Case): Case[] {
+  return c.input.split('\n').flatMap((line) => (line ? { ...c, ...parseCommand(line), input: '' } : []))
+}
+
 /**
  * Returns an integer option, or `fallback` if it is absent. Throws if it is invalid, or absent with no
  * default.
