@@ -23,11 +23,11 @@ async function start(count = 3, memberOptions: Partial<MemberOptions<unknown>> =
   return c
 }
 
-/** Runs for `ms` while member 1 gets a change every 100 ms. Returns the details of the new events by kind. */
-async function run(c: Cluster, ms: number): Promise<Partial<Record<EventKind, string[]>>> {
+/** Runs for `ms` while member `id` gets a change every 100 ms. Returns the new events' details by kind. */
+async function run(c: Cluster, ms: number, id = 1): Promise<Partial<Record<EventKind, string[]>>> {
   const earlier = new Set(eventsOf(c))
   for (let elapsedMs = 0; elapsedMs < ms; elapsedMs += 100) {
-    c.submitChange(1)
+    c.submitChange(id)
     await c.runFor(100)
   }
   const details: Partial<Record<EventKind, string[]>> = {}
@@ -89,10 +89,11 @@ test('transfers wait longer if one follower loses each leader, unless an adminis
 
 test('a transfer for a bad link that keeps failing is not repeated without end', async () => {
   const c = await start(5)
+  void request(c, 4)
+  await run(c, 500)
   c.partition([1], [3, 4, 5])
   c.shouldDeliverFrame = (frame) => !isAppendTo(2, frame)
-  c.submitChange(5)
-  const reasons = (await run(c, 12_000)).transfer!
+  const reasons = (await run(c, 12_000, 4)).transfer!
   assert.equal(reasons.filter((reason) => reason === BAD_LINK).length, 2)
 })
 
@@ -144,8 +145,9 @@ test('a leader that was chosen on request stays, even if its election had to be 
 
 test('a requested transfer succeeds although all disks are slow', async () => {
   const c = await start()
-  slowDisks(c, [1, 2, 3], 600)
-  await run(c, 3000)
+  slowDisks(c, [1, 2], 800)
+  c.leader!.extraWriteLatencyMs = 400
+  await run(c, 2200, 3)
   const result = request(c, 2)
   await run(c, 5000)
   assert.equal(await result, '')
@@ -192,6 +194,15 @@ test('a leader with a full disk lets its last append arrive before the target ca
   )
 })
 
+test('a leader with a full disk keeps serving reads if too few disks work to elect another', async () => {
+  const c = await start()
+  for (const id of [2, 3]) {
+    c.nodesById.get(id)!.disk.injectedWriteFault = 'full'
+    assert.equal((await run(c, 500)).transfer, undefined)
+  }
+  assert.equal(c.leader?.id, 3)
+})
+
 test('a slow disk that follows the leadership makes the transfers wait, but a stalled one does not', async () => {
   const c = await start()
   const slowLeader = (ms: number) => {
@@ -232,6 +243,14 @@ test('the leader stays while all disks have stalled, and leaves when only its ow
   assert.deepEqual([events.transfer, events['link bad']], [undefined, undefined])
   slowDisks(c, [3], 1900)
   assert.deepEqual((await run(c, 8000)).transfer, [STALLED_DISK])
+})
+
+test('the leader stays if an outage of shared storage also silences the followers for a while', async () => {
+  const c = await start(3, { keepaliveMs: 3000 })
+  slowDisks(c, [1, 2, 3], 2000)
+  c.submitChange(3)
+  c.shouldDeliverFrame = ({ to }) => to !== 3
+  assert.equal((await run(c, 2000)).transfer, undefined)
 })
 
 test('the events say why the followers keep a leader whose links are bad, and when they ignore it', async () => {
