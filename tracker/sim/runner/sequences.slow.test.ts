@@ -1,8 +1,9 @@
-// Sequences of faults that once left a healthy majority unserved.
+// Sequences of faults that once left a healthy majority unserved, or caused needless elections.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
+import { APPENDS_CHANNEL } from '../../consensus/transport/frames/types.ts'
 import { startCluster } from '../fixtures/cluster.ts'
 import { runUntil } from './run.ts'
 import { type FaultKind, SequenceScenario } from './sequences.ts'
@@ -55,6 +56,27 @@ testSequence(
     moveFaultToLeader(scenario, (faults) => faults.delay(600))
   },
 )
+
+testSequence(
+  "the majority serves when the leader's appends are stuck, but its heartbeats arrive",
+  async (scenario) => moveFaultToLeader(scenario, (faults) => faults.stuckConnection(APPENDS_CHANNEL, 'to')),
+)
+
+test('the highest ID leads again after one clean restart, but waits after the second', async (t) => {
+  const cluster = await startCluster(3, 1, { preferHighest: true, meanClientPauseMs: 500 })
+  t.after(() => cluster.destroyRaftGroups())
+  const leaderAfter = async (ms: number): Promise<number> => {
+    const endMs = cluster.clock.now() + ms
+    await runUntil(cluster, () => cluster.clock.now() > endMs)
+    return cluster.leaderNodeNumber()
+  }
+  const highest = await leaderAfter(15_000)
+  for (const returns of [true, false]) {
+    cluster.stopGracefully(highest)
+    assert.equal((await leaderAfter(15_000)) === highest, returns)
+  }
+  assert.equal(cluster.checkers.firstViolation, null)
+})
 
 test('followers stop ignoring their leader while all links lose a tenth of their packets', async (t) => {
   let ignoredCount = 0

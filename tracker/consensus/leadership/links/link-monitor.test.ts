@@ -1,5 +1,4 @@
-// Tests what two members measure of their link. tracker/sim/runner/leadership.slow.test.ts tests what
-// follows.
+// Tests what two members measure of their link. testdata/links.txt has the rarer cases.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'

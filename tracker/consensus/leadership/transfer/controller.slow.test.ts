@@ -263,6 +263,13 @@ test('the events say why the followers keep a leader whose links are bad, and wh
   assert.deepEqual([events['leader ignored']?.length, events.elected?.length], [2, 1])
 })
 
+test('a leader whose links are a little too slow transfers, and is not ignored', async () => {
+  const c = await start()
+  c.extraDelayMsOf = ({ from, to }) => (from === 3 || to === 3 ? 300 : 0)
+  const events = await run(c, 9000)
+  assert.deepEqual([events.transfer, events['leader ignored']], [[BAD_LINK], undefined])
+})
+
 test('a leader that serves both followers at times stays while their own link has had faults', async () => {
   const c = await start()
   for (let faults = 0; faults < 2; faults++) {

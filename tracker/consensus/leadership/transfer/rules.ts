@@ -1,5 +1,5 @@
 // Decides the leadership transfers that a leader starts by itself. The first rule that names a target
-// applies. tracker/sim/runner/testdata/leadership.txt shows the sequence of events for each.
+// applies. testdata/rules.txt has a case for each rule and each of its exceptions.
 //
 // The waits here keep a fault that comes and goes from causing endless elections. They never keep a majority
 // unserved, because its members do not ask the leader (links/connectivity.ts).
