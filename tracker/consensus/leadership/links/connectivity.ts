@@ -76,8 +76,7 @@ export function priorityOf({ voterIds, linkBetween, rankOf }: Connectivity, id: 
  * Leaves out the present fault, and the one that it may have displaced. The members notice a leader's death
  * at different times, and would otherwise disagree about the order of the candidates.
  */
-function earlierFaultCount({ faultAgesMs, state }: LinkQuality): number {
-  if (state === 'good') return faultAgesMs.length
+function earlierFaultCount({ faultAgesMs }: LinkQuality): number {
   return Math.min(MAX_REMEMBERED_FAULTS - 1, faultAgesMs.filter((ms) => ms > ONGOING_FAULT_MS).length)
 }
 
