@@ -182,7 +182,7 @@ export class LinkRecord {
     const settledMs = SETTLED_AFTER * this.unitMs
     const goodMs = Math.floor(nowMs - this.lateAtMs - settledMs)
     const badMs = Math.floor(this.badMs)
-    const state = badMs >= 0 ? 'bad' : this.spell === null && goodMs >= 0 ? 'good' : 'unsteady'
+    const state = badMs >= 0 ? 'bad' : goodMs >= 0 ? 'good' : 'unsteady'
     const usableMs = nowMs - this.unusableAtMs
     const isUnusable = state === 'bad' && usableMs < settledMs
     return {
