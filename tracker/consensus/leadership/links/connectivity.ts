@@ -3,9 +3,11 @@
 // has stalled.
 
 import { MSG_APP, MSG_HEARTBEAT, MSG_PRE_VOTE } from '@skep/raft/message.ts'
+import { invariant } from '@skep/wire/invariant.ts'
+import { MAX_MISSED_KEEPALIVES } from '../../../threads/timeouts.ts'
 import { MAX_MEMBER_NUMBER } from '../../directory/numbers.ts'
 import type { LinkQuality } from '../links/link-monitor.ts'
-import { MAX_REMEMBERED_FAULTS } from '../links/link-record.ts'
+import { MAX_REMEMBERED_FAULTS, PROBE_INTERVAL, SETTLED_AFTER } from '../links/link-record.ts'
 
 /** A fault that ended less long ago may still go on. */
 const ONGOING_FAULT_MS = 2000
@@ -15,10 +17,15 @@ const [IGNORE_FOR, LISTEN_FOR] = [4, 1]
 const UNSERVED_AFTER_MS = 2000
 /**
  * How long a link must be good to count as steady, after 0, 1, 2 or more faults. If it loses a tenth of its
- * packets, it is good for 4 s about once per minute. A longer first step would break the bound of 10 s: the
- * one follower that is still served can delay the election that the others need.
+ * packets, it is good for 4 s about once per minute.
  */
 const STEADY_AFTER_MS = [4000, 4000, 15_000, 60_000]
+
+// The one follower that is still served can delay the election that the others need. A probe must show their
+// repaired links, which then become good and steady. Another probe reports that, and the election timeout
+// follows. The bound applies to the default keepalive of 1 s.
+const FAILOVER_MS = 1000 * (2 * PROBE_INTERVAL + SETTLED_AFTER + MAX_MISSED_KEEPALIVES) + STEADY_AFTER_MS[0]!
+invariant(FAILOVER_MS < 10_000, 'a healthy majority elects a leader within 10 s', FAILOVER_MS)
 
 export type Connectivity = {
   /** The voters, with one list for each half of a joint configuration. */
