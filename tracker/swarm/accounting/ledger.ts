@@ -12,6 +12,7 @@
 // A restore or a recovery *rolls back* all sessions, and a lost shard loses some. Every client then counts as
 // forgotten, for as long as a session would have stayed.
 
+import { invariant } from '@skep/wire/invariant.ts'
 import { peekCredential, slotOfNumber } from '../credentials/credentials.ts'
 import { SESSION, type StoredSession } from '../records/accounting.ts'
 import { clearRecord, copyRecord, wordsOf } from '../records/record.ts'
@@ -61,9 +62,10 @@ export class SessionLedger {
     const key = sessions.keyOf(blankSession)
     const before = sessions.findAll(key).map((session) => sessions.edit(session))
     const after: Session[] = [...before]
+    const seeding = before.filter(isSeeding)
     const seedSeconds = endSeeding(
       store,
-      before.find(isSeeding),
+      seeding[0],
       wasInSwarm && continuesSeeding(announce) ? announce.announcedAt : null,
     )
     const credit = applyReport(after, announce, {
@@ -78,6 +80,9 @@ export class SessionLedger {
     })
     credit.seedSeconds = seedSeconds
     if (announce.left === 0 && announce.event !== 'stopped') beginSeeding(after, announce.now)
+    // A migration can have copied a session twice, which must not stop every replica.
+    const count = after.filter(isSeeding).length
+    invariant(count <= Math.max(1, seeding.length), 'at most one session of a client is seeding', count)
     // The rules have edited the stored sessions in place. They may also have replaced one, or opened one.
     for (const session of before) if (!after.includes(session)) this.removeSession(session)
     if (after.includes(blankSession)) this.insertSession(blankSession)
