@@ -69,7 +69,7 @@ function slowDisks(c: Cluster, ids: number[], ms: number): void {
   for (const node of c.liveNodes) node.extraWriteLatencyMs = ids.includes(node.id) ? ms : 0
 }
 
-test('transfers wait longer if one follower loses each leader, unless an administrator undid them', async () => {
+test('transfers wait longer if one follower loses each leader, unless a request undid them', async () => {
   const c = await start()
   const cutOffLeader = () => {
     c.partition([1], [2, 3], false)
@@ -203,7 +203,7 @@ test('a leader with a full disk keeps serving reads if too few disks work to ele
   assert.equal(c.leader?.id, 3)
 })
 
-test('a slow disk that follows the leadership makes the transfers wait, but a stalled one does not', async () => {
+test('a slow disk that follows the leadership makes transfers wait, but a stalled one does not', async () => {
   const c = await start()
   const slowLeader = (ms: number) => {
     slowDisks(c, [c.leader!.id], ms)
@@ -253,7 +253,7 @@ test('the leader stays if an outage of shared storage also silences the follower
   assert.equal((await run(c, 2000)).transfer, undefined)
 })
 
-test('the events say why the followers keep a leader whose links are bad, and when they ignore it', async () => {
+test('the events say why followers keep a leader whose links are bad, and when they ignore it', async () => {
   const c = await start()
   c.extraDelayMsOf = () => 900
   const waiting = (await run(c, 6000))['election delayed']
