@@ -270,18 +270,18 @@ test('a leader whose links are a little too slow transfers, and is not ignored',
   assert.deepEqual([events.transfer, events['leader ignored']], [[BAD_LINK], undefined])
 })
 
-test('a leader that serves both followers at times stays while their own link has had faults', async () => {
-  const c = await start()
-  for (let faults = 0; faults < 2; faults++) {
-    c.partition([1], [2])
-    await run(c, 3000)
-    c.partition([1], [2], false)
-    await run(c, 4000)
+test('the one follower that is still served says so, and keeps its leader for a while', async () => {
+  const c = await start(5)
+  const loseLargeFrames = (isOnLink: (ids: number[]) => boolean): void => {
+    c.shouldDeliverFrame = ({ from, to, body }) => body.length < 1400 || !isOnLink([from, to])
   }
-  c.shouldDeliverFrame = ({ from, to }) => (from !== 3 && to !== 3) || c.nowMs % 1800 >= 1200
-  const events = await run(c, 7000)
-  assert.match(events['election delayed']!.join(), /it still serves at times, and stays until .* for 15 s/)
-  assert.equal(events['leader ignored'], undefined)
+  loseLargeFrames((ids) => ids.some((id) => id < 4))
+  await run(c, 10_000)
+  const { member, localNowMs } = c.leader!
+  assert.deepEqual([1, 2, 3, 4].filter(member.connectivity(localNowMs).isServed), [4])
+  loseLargeFrames((ids) => ids.includes(5) && !ids.includes(4))
+  const waiting = (await run(c, 4000))['election delayed']
+  assert.match(waiting!.join(), /it still serves at times, and stays until a voter has had good ones for 4 s/)
 })
 
 test('the first candidate is the one with the fewest faults, and distant ones get a round trip', async () => {
