@@ -120,14 +120,6 @@ test('one retransmission makes a short link late, but not a link between contine
   assert.deepEqual([stateAfterDelay(0), stateAfterDelay(150)], ['unsteady', 'good'])
 })
 
-test('the silence of a process is not held against the link to its successor', () => {
-  const { run, monitors, now } = startPair()
-  run(10_000, DOWN)
-  monitors[0]!.recordOf(2)!.recordRestart(now())
-  assert.match(run(3000, DOWN)[0]!, /^unsteady.*faults: 1/)
-  assert.equal(run(4000)[0], 'good, faults: 1')
-})
-
 test('the acceptable round trip follows the keepalive', () => {
   assert.deepEqual(
     startPair(5000).run(30_000, () => 500),

@@ -92,6 +92,7 @@ function describeLink(c: Case, monitor: LinkMonitor, nowMs: number): string {
     lastFaultSeconds: Math.round(link.faultAgesMs[0]! / 1000),
     cause: monitor.recordOf(b)!.measure(nowMs).cause,
     majorityRoundTripMs: monitor.majorityRoundTripMs(nowMs),
+    isStopping: monitor.isStopping(b, nowMs),
     handover: monitor.handover?.kind,
   }
   return c.args.map((name) => `${name}: ${fields[name]}`).join(', ')
@@ -109,6 +110,9 @@ test('the measured links match the cases in testdata/links.txt', () => {
       members.startMember(id)
       const [monitor, nowMs] = members.at(id === 1 ? 2 : 1)
       if (!c.args.includes('unnoticed')) monitor.recordOf(id)!.recordRestart(nowMs)
+    } else if (c.command === 'stop') {
+      const [monitor, nowMs] = members.at(Number(c.args[0]))
+      monitor.announceStop(nowMs)
     } else if (c.command === 'transfer') {
       const [monitor, nowMs] = members.at(2)
       monitor.recordOf(1)!.recordTransfer(nowMs)

@@ -87,6 +87,22 @@ test('transfers wait longer if one follower loses each leader, unless a request 
   assert.deepEqual((await run(c, 1000)).transfer, [BAD_LINK])
 })
 
+test('a voter that stops or leaves the voters is no target', async () => {
+  const c = await start(5)
+  const stopping = c.nodesById.get(1)!
+  stopping.member.links.announceStop(stopping.localNowMs)
+  void c.leader!.member.proposeConfChange({
+    steps: [{ type: 'remove', id: 2 }],
+    transition: 'joint-explicit',
+    context: new Uint8Array(),
+  })
+  await run(c, 500)
+  assert.deepEqual(
+    [1, 2, 3].map((id) => canSucceedLeader(c, id)),
+    [false, false, true],
+  )
+})
+
 test('a transfer for a bad link that keeps failing is not repeated without end', async () => {
   const c = await start(5)
   void request(c, 4)
