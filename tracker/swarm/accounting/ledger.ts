@@ -80,7 +80,7 @@ export class SessionLedger {
     })
     credit.seedSeconds = seedSeconds
     if (announce.left === 0 && announce.event !== 'stopped') beginSeeding(after, announce.now)
-    // A migration can have copied a session twice, which must not stop every replica.
+    // A migration of 0.9.0 can have copied a session twice, which must not stop every replica.
     const count = after.filter(isSeeding).length
     invariant(count <= Math.max(1, seeding.length), 'at most one session of a client is seeding', count)
     // The rules have edited the stored sessions in place. They may also have replaced one, or opened one.

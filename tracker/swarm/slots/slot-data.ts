@@ -20,7 +20,7 @@ import { SLOT_COUNT } from './ring/ring.ts'
 import type { ShardRoutes } from './ring/routes.ts'
 
 /** Number of records that are checked in one step, so that no step delays the replica thread for long. */
-const RECORDS_PER_STEP = 16_384
+export const RECORDS_PER_STEP = 16_384
 /** A migration may fill a part of the target's table up to this fraction, which leaves room for new peers. */
 export const MAX_FILL_AFTER_MIGRATION = 0.9
 
@@ -80,7 +80,7 @@ export function* exportSlots(table: TableWriter, isSelected: InfoHashFilter): Ge
   yield* exportAccounting(table, isSelected)
 }
 
-/** Yields the selected accounts and sessions, and null after each step. */
+/** Yields the selected accounts and sessions, and null after a step that has found none. */
 export function* exportAccounting(
   { accounting, store }: TableWriter,
   isSelected: InfoHashFilter,
@@ -97,8 +97,9 @@ export function* exportAccounting(
     for (let number = 0; number < count; number++) {
       const record = exportRecord(number)
       if (record !== null) words.push(...record)
-      if (words.length >= chunks.MAX_CHUNK_WORDS) yield { kind, words: Int32Array.from(words.splice(0)) }
-      else if (number % RECORDS_PER_STEP === RECORDS_PER_STEP - 1) yield null
+      // No chunk spans two steps. A client can be exported again after a pause, and must then replace itself.
+      if (words.length >= chunks.MAX_CHUNK_WORDS || number % RECORDS_PER_STEP === RECORDS_PER_STEP - 1)
+        yield words.length > 0 ? { kind, words: Int32Array.from(words.splice(0)) } : null
     }
     if (words.length > 0) yield { kind, words: Int32Array.from(words) }
   }
