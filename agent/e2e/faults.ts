@@ -1,11 +1,12 @@
-// Scenarios with a fault in the middle of a download. A killed agent must resume where it stopped, as
-// measured by the seeder's upload counter. Killing the tracker cluster's leader must not slow the transfer.
+// Scenarios with a fault in the middle of a download. A killed agent must keep all that it has reported as
+// verified, and download only the rest. Killing the tracker cluster's leader must not slow the transfer.
 
+import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { Replicas } from '@skep/testing/harness/cluster/replicas.ts'
 import { scrape } from '@skep/testing/harness/udp-client.ts'
 import { until } from '@skep/testing/harness/wait.ts'
-import { type Scenario, torrentStatus, UDP_PORT } from './fixture.ts'
+import { type Agent, type Scenario, torrentStatus, UDP_PORT } from './fixture.ts'
 
 const CONTENT_BYTES = 64 << 20
 /** Download limit in bytes per second, low enough to inject a fault mid-transfer. */
@@ -13,9 +14,8 @@ const DOWNLOAD_BYTES_PER_SECOND = 8_000_000
 const PROGRESS_TIMEOUT_MS = 60_000
 const BOOTSTRAP_TIMEOUT_MS = 120_000
 const REPLICA_COUNT = 3
-/** Maximum fraction of the content that may be downloaded twice, in addition to `IN_FLIGHT_BYTES`. */
+/** Maximum fraction of the content that may be sent twice after the restart. */
 const MAX_DUPLICATE_FRACTION = 0.02
-const IN_FLIGHT_BYTES = 4 << 20
 /** Maximum tolerated drop in the download rate, as a fraction. */
 const MAX_RATE_DROP = 0.15
 
@@ -25,32 +25,47 @@ const killAndResumeScenario: Scenario = {
   async run(fixture) {
     const shared = await fixture.createSharedTorrent('content', CONTENT_BYTES)
     const seeder = await fixture.startAgent('seeder', 0, { downloads: shared.folder })
-    await seeder.client.add(shared.torrentPath)
+    const torrents = [await seeder.client.add(shared.torrentPath)]
     await fixture.waitForSeeder(shared.infoHash)
     const limited = ['--dht', 'off', '--lsd', 'off', '--max-down', String(2 * DOWNLOAD_BYTES_PER_SECOND)]
     const first = await fixture.startAgent('leecher', 1, { extraFlags: limited })
     await first.client.add(shared.torrentPath)
-    const half = await until('half of the torrent is downloaded', PROGRESS_TIMEOUT_MS, async () => {
-      const { progress } = await torrentStatus(first)
-      return progress > 0.4 ? progress : undefined
+    const beforeKill = await until('40 % of the torrent is verified', PROGRESS_TIMEOUT_MS, async () => {
+      const status = await torrentStatus(first)
+      return status.state !== 'checking' && status.progress > 0.4 && status
     })
     first.program.kill('SIGKILL')
     await first.program.stop()
+    // This includes blocks that were in transit or not yet verified. After a burst, those can be megabytes.
+    const sentBeforeKill = await countUploadedBytes(seeder)
+
+    // Without a seeder, the agent can have only what it has found on the disk.
+    await seeder.client.request({ command: 'pause', torrents })
     const again = await fixture.startAgent('leecher', 1)
-    await fixture.waitForDownload(again, shared)
-    // The seeder's statistics lag slightly, so poll them.
-    const duplicateBytes = await until(
-      'the seeder has counted all uploaded bytes',
-      PROGRESS_TIMEOUT_MS,
-      async () => {
-        const { uploadedBytes, peers } = await torrentStatus(seeder)
-        return uploadedBytes >= CONTENT_BYTES && peers === 0 ? uploadedBytes - CONTENT_BYTES : undefined
-      },
+    const { leftBytes } = await until('the files are checked', PROGRESS_TIMEOUT_MS, async () => {
+      const status = await torrentStatus(again)
+      return ['downloading', 'stalled', 'seeding'].includes(status.state) && status
+    })
+    assert.ok(
+      leftBytes <= beforeKill.leftBytes,
+      `${leftBytes - beforeKill.leftBytes} verified bytes are missing after the restart`,
     )
-    const summary = `killed at ${(100 * half).toFixed(0)} %, ${(duplicateBytes / 1e6).toFixed(1)} of ${CONTENT_BYTES / 1e6} MB sent twice`
-    if (duplicateBytes > MAX_DUPLICATE_FRACTION * CONTENT_BYTES + IN_FLIGHT_BYTES) throw new Error(summary)
+
+    await seeder.client.request({ command: 'resume', torrents })
+    await fixture.waitForDownload(again, shared)
+    const sentAfterKill = (await countUploadedBytes(seeder)) - sentBeforeKill
+    const summary = `killed at ${(100 * beforeKill.progress).toFixed(0)} %; ${leftBytes} bytes were missing, and the seeder sent ${sentAfterKill}`
+    assert.ok(sentAfterKill <= leftBytes + MAX_DUPLICATE_FRACTION * CONTENT_BYTES, summary)
     return summary
   },
+}
+
+/** Returns the bytes that the agent has uploaded, as soon as its last peer has disconnected. */
+function countUploadedBytes(agent: Agent): Promise<number> {
+  return until(`${agent.name} has no peers`, PROGRESS_TIMEOUT_MS, async () => {
+    const { uploadedBytes, peers } = await torrentStatus(agent)
+    return peers === 0 && uploadedBytes
+  })
 }
 
 const leaderKillScenario: Scenario = {
