@@ -32,6 +32,7 @@ const MAX_RATE = 5e6
 /** Time allowed for data to flow in each round. */
 const FLOW_MS = 60_000
 const END_MS = 300_000
+const VERIFIED_POLL_MS = 10
 /** Data counts as flowing after this many bytes. The handshakes are smaller. */
 const FIRST_BYTES = 4096
 
@@ -93,7 +94,19 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
     const next = tap.reached(before + FIRST_BYTES).then(() => restartMs.push(performance.now() - startMs))
     await Promise.race([next, end, timeout])
     await Promise.race([tap.reached(before + random.below((1.2 * bytes) / rounds)), end, timeout])
-    if (await isSeeding(agent)) break
+    // After a stall of any process, a burst of blocks can wait for the hash check. The kill waits until they
+    // fit in the allowance. The proxy runs in this process, so it forwards nothing more before the signal.
+    const { state } = await until(
+      'the received pieces are verified',
+      END_MS,
+      async () => {
+        const torrent = (await agent.client.list()).torrents[0]!
+        const unverifiedBytes = tap.bytes - lostBytes - (bytes - torrent.leftBytes)
+        return (torrent.state === 'seeding' || unverifiedBytes <= (kills + 1) * IN_FLIGHT_BYTES) && torrent
+      },
+      VERIFIED_POLL_MS,
+    )
+    if (state === 'seeding') break
     agent.program.kill('SIGSTOP')
     const [sent, unread] = [tap.bytes, tap.unread()]
     agent.program.kill('SIGKILL')
@@ -113,6 +126,10 @@ async function download({ rounds, megabytes, seed }: Options, folder: string): P
   const mb = (n: number): string => `${(n / 1e6).toFixed(1)} MB`
   if (twiceBytes > maxBytes)
     throw new Error(`${mb(twiceBytes)} were downloaded twice; the limit is ${mb(maxBytes)}`)
+  if (kills < Math.floor(rounds / 2))
+    throw new Error(
+      `the download ended after ${kills} of ${rounds} kills: too much data waited to be verified`,
+    )
   return (
     `${kills} kills in ${megabytes} MB: identical file, ${mb(twiceBytes)} downloaded twice, ${mb(lostBytes)} never read, ` +
     `the download resumes ${median(restartMs).toFixed(0)} ms after a restart`
