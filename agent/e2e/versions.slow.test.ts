@@ -73,7 +73,7 @@ function assertSameFiles({ source, target }: Fixture): void {
 
 for (const version of ['v2', 'hybrid'] as const)
   for (const by of ['file', 'magnet'] as const) {
-    test(`downloads a ${version} torrent from libtorrent, added by ${by}`, { timeout: 60_000 }, async (t) => {
+    test(`downloads a ${version} torrent from libtorrent, added by ${by}`, async (t) => {
       const fixture = await createFixture(t, version)
       const { metainfo } = fixture.made
       const port = await startLibtorrent(t, {
@@ -105,9 +105,7 @@ for (const version of ['v2', 'hybrid'] as const)
     })
 
     for (const release of [LIBTORRENT_VERSION, LIBTORRENT_2_0_VERSION])
-      test(`seeds a ${version} torrent to libtorrent ${release}, added by ${by}`, {
-        timeout: 60_000,
-      }, async (t) => {
+      test(`seeds a ${version} torrent to libtorrent ${release}, added by ${by}`, async (t) => {
         const fixture = await createFixture(t, version)
         const { metainfo } = fixture.made
         await fixture.peers.openTorrent({
@@ -138,9 +136,7 @@ for (const version of ['v2', 'hybrid'] as const)
       })
   }
 
-test('serves the single last hash of 513 pieces to libtorrent', {
-  timeout: 60_000,
-}, async (t) => {
+test('serves the single last hash of 513 pieces to libtorrent', async (t) => {
   const fixture = await createFixture(t, 'v2', { ...FILE_SIZES, a: 513 * 32_768 }, 32_768)
   const { metainfo } = fixture.made
   const run = await fixture.peers.openTorrent({

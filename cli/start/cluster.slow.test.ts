@@ -39,7 +39,6 @@ async function startCluster(t: TestContext, ...extraFlags: string[]) {
   const own = [
     `--data-dir=${dataDir}`,
     `--replica-port=${replicaPort}`,
-    '--keepalive=600ms',
     // Without this flag, leadership would move to r2, which has the highest ID, during the test, ten
     // heartbeats after bootstrap.
     '--prefer-highest=off',
@@ -108,9 +107,7 @@ async function connectUdpClient(t: TestContext, { udpPort }: ReplicaBannerRow) {
   return { announce, sees }
 }
 
-test('three replicas see the same peers, lose none when the leader is killed, and issue UDP connection IDs without a quorum', {
-  timeout: 60_000,
-}, async (t) => {
+test('three replicas see the same peers, lose none when the leader is killed, and issue UDP connection IDs without a quorum', async (t) => {
   const { child, exited, dataDir, rows, waitForOutput, text, ctl } = await startCluster(t)
   assert.deepEqual(
     rows.map((row) => row.name),
@@ -246,9 +243,7 @@ test('--replicas builds a command line for each replica and rejects invalid comb
     )
 })
 
-test('a replica that waits to bootstrap names the missing members and stops cleanly', {
-  timeout: 60_000,
-}, async (t) => {
+test('a replica that waits to bootstrap names the missing members and stops cleanly', async (t) => {
   const dataDir = createTempDir(t)
   const port = await freePortSeries()
   const key = join(dataDir, 'key')

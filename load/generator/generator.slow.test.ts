@@ -3,6 +3,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
 import { type Misbehavior, openTracker } from './fixtures/reference-tracker.ts'
 import { Generator } from './generator.ts'
 import { measureWorkload } from './measure.ts'
@@ -12,6 +13,8 @@ import { defaultSources, openSources, type Target } from './target.ts'
 import { FAULT_KINDS, type ViolationKind, type ViolationTally } from './verify.ts'
 
 const SHAPE = { torrents: 20, peers: 200, skew: 2, seeders: 0.75, seed: 3 }
+const MIN_RESPONSES = 100
+const TIMEOUT_MS = 60_000
 const WORKLOAD: Workload = {
   mix: [100, 20, 10],
   joinsPermille: 0,
@@ -19,7 +22,7 @@ const WORKLOAD: Workload = {
   window: 8,
   rate: 0,
   burst: 1,
-  timeoutMs: 2000,
+  timeoutMs: TIMEOUT_MS,
   verify: true,
 }
 
@@ -28,16 +31,18 @@ type RunResult = {
   unconnected: number
   tally: ViolationTally
   responses: number
+  seconds: number
   joins: number
   peers: number
 }
 
-/** Preloads a tracker with the given behavior, then measures it for 300 ms. */
+/** Preloads a tracker with the given behavior, and measures it in steps of 300 ms. Throws unless `isDone`. */
 async function runAgainst(
   lie: Misbehavior,
   host: string,
   engine: 'auto' | 'dgram',
   work: Workload = WORKLOAD,
+  isDone = (result: RunResult): boolean => result.responses >= MIN_RESPONSES,
 ): Promise<RunResult> {
   const tracker = await openTracker(lie, host)
   const target: Target = { address: host, port: tracker.port, family: host.includes(':') ? 6 : 4 }
@@ -58,16 +63,29 @@ async function runAgainst(
     seed: 1,
   })
   try {
-    const unconnected = await generator.connect(lie === 'silence' ? 300 : 5000)
+    const unconnected = await generator.connect(lie === 'silence' ? 300 : TIMEOUT_MS)
     // The misbehavior starts during the preload, so include the violations found there.
     const missing =
-      lie === 'silence' ? SHAPE.peers : await generator.preload(work, () => {}, lie === 'none' ? 20_000 : 500)
-    const early = { ...generator.verifier.tally }
-    const measured = await measureWorkload(generator, work, { warmUpMs: 0, durationMs: 300, pids: [] })
-    const tally = { ...measured.tally }
-    for (const kind of Object.keys(early) as ViolationKind[]) tally[kind] += early[kind]
-    const { responses, counts } = measured
-    return { missing, unconnected, tally, responses, joins: counts.joins, peers: measured.peersPerAnnounce }
+      lie === 'silence'
+        ? SHAPE.peers
+        : await generator.preload(work, () => {}, lie === 'none' ? TIMEOUT_MS : 500)
+    const tally = { ...generator.verifier.tally }
+    const result = { missing, unconnected, tally, responses: 0, seconds: 0, joins: 0, peers: 0 }
+    await until(
+      `the expected result of "${lie}"`,
+      TIMEOUT_MS,
+      async () => {
+        const measured = await measureWorkload(generator, work, { warmUpMs: 0, durationMs: 300, pids: [] })
+        for (const kind of Object.keys(tally) as ViolationKind[]) tally[kind] += measured.tally[kind]
+        result.responses += measured.responses
+        result.seconds += measured.seconds
+        result.joins += measured.counts.joins
+        result.peers = measured.peersPerAnnounce
+        return isDone(result)
+      },
+      0,
+    )
+    return result
   } finally {
     generator.close()
     await tracker.close()
@@ -87,7 +105,6 @@ for (const [host, engine] of [
     const result = await runAgainst('none', host, engine)
     assert.equal(result.unconnected, 0)
     assert.equal(result.missing, 0)
-    assert.ok(result.responses > 20)
     assert.ok(result.peers > 5, 'peers were returned and read')
     assert.deepEqual(detectedFaults(result.tally), [])
     assert.equal(result.tally.selfReturned, 0)
@@ -102,8 +119,8 @@ test('finds no violations when new peers join during the run', async () => {
 
 test('does not exceed the configured rate', async () => {
   const result = await runAgainst('none', '127.0.0.1', 'auto', { ...WORKLOAD, rate: 1000, window: 64 })
-  // 300 ms at 1,000 per second, plus the catch-up allowance.
-  assert.ok(result.responses > 0 && result.responses <= 320, `${result.responses} answers`)
+  // Each measurement of 300 ms has a catch-up allowance of 20 requests.
+  assert.ok(result.responses <= (320 / 0.3) * result.seconds, `${result.responses} in ${result.seconds} s`)
 })
 
 const MISBEHAVIORS: readonly (readonly [Misbehavior, ViolationKind])[] = [
@@ -120,15 +137,11 @@ const MISBEHAVIORS: readonly (readonly [Misbehavior, ViolationKind])[] = [
 ]
 for (const [lie, kind] of MISBEHAVIORS)
   test(`counts ${kind} when the tracker misbehaves (${lie})`, async () => {
-    let result = await runAgainst(lie, '127.0.0.1', 'auto')
-    // On a busy machine, a run can end before the tracker has sent enough responses to misbehave.
-    for (let retry = 0; retry < 5 && result.tally[kind] === 0 && result.responses < 20; retry++)
-      result = await runAgainst(lie, '127.0.0.1', 'auto')
-    assert.ok(result.tally[kind] > 0, `${kind} was not counted`)
+    await runAgainst(lie, '127.0.0.1', 'auto', WORKLOAD, ({ tally }) => tally[kind] > 0)
   })
 
 test('a silent tracker leaves every source without a connection ID', async () => {
-  const result = await runAgainst('silence', '127.0.0.1', 'auto')
+  const result = await runAgainst('silence', '127.0.0.1', 'auto', WORKLOAD, () => true)
   assert.equal(result.unconnected, 4)
   assert.equal(result.responses, 0)
 })

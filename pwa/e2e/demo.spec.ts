@@ -53,6 +53,7 @@ function numberIn(text: string): number {
 }
 
 test('the demo kills each replica in turn, and its page tells the truth', async ({ testbed }) => {
+  test.slow()
   const { page, status, press, figure, statsOf, runningReplicas, makeLeader } = await openDemo(
     testbed,
     DESKTOP,

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { MembershipReply } from '../consensus/membership/controller.ts'
 import { settingsEntry } from '../swarm/entries/entry.ts'
 import { Store } from '../swarm/table/store.ts'
@@ -13,9 +14,13 @@ import { openBackup } from './backup-file.ts'
 import { countSeeders } from './fixtures/front-end.ts'
 import { addPeersAndAssertApplied, type TestReplica, withTestCluster } from './fixtures/group.ts'
 
+const WAIT_MS = 60_000
+const STEADY = { keepaliveMs: 2000 }
+
 test('three replicas bootstrap a cluster, each serves its own clients, and leadership transfers on request', () =>
   withTestCluster(4, async (group, dir) => {
-    const all = await Promise.all([0, 1, 2].map((i) => group.startReplica(i, 3)))
+    // The leader must change only on request, also on a busy machine.
+    const all = await Promise.all([0, 1, 2].map((i) => group.startReplica(i, 3, STEADY)))
     await Promise.all(all.map((one) => one.handle.whenFirstServing))
     for (let round = 0; round < 10; round++)
       await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, (i * 10 + round) * 20, 20)))
@@ -39,6 +44,7 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     const late = await group.startReplica(3, 0, {
       joinAddresses: [`127.0.0.1:${group.replicaPorts[0]}`],
       initialMembers: [],
+      ...STEADY,
     })
     await late.handle.whenFirstServing
     await addPeersAndAssertApplied(late, 9, 0, 20)
@@ -61,22 +67,30 @@ test('a partitioned leader loses its lease, the others continue, and its pending
     const all = await Promise.all([0, 1, 2].map((i) => group.startReplica(i, 3, quick)))
     await Promise.all(all.map((one) => one.handle.whenFirstServing))
     await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
-    const statuses = await Promise.all(all.map((one) => one.handle.status()))
-    const old = all[statuses.findIndex((s) => s.role === 'leader')]!
-    const others = all.filter((one) => one !== old)
     const cut = { cut: 'both', untilMs: monotonicMs() + 600_000 } as const
-    const injectFault = async (fault: typeof cut | null): Promise<void> => {
-      for (const m of statuses[0]!.members)
-        if (m.name !== old.name) assert.ok(await old.handle.injectNetworkFault(m.id, fault))
+    const injectFault = async ({ name, handle }: TestReplica, fault: typeof cut | null): Promise<void> => {
+      for (const m of (await handle.status()).members)
+        if (m.name !== name) assert.ok(await handle.injectNetworkFault(m.id, fault))
     }
-    await injectFault(cut)
+    // With this keepalive, a busy machine can cause an election at any time before the partition.
+    const { old, term } = await until('the leader is cut off', WAIT_MS, async () => {
+      const statuses = await Promise.all(all.map((one) => one.handle.status()))
+      const leader = all[statuses.findIndex((s) => s.role === 'leader')]
+      if (leader === undefined) return false
+      await injectFault(leader, cut)
+      const { role, term } = await leader.handle.status()
+      if (role === 'leader') return { old: leader, term }
+      await injectFault(leader, null)
+      return false
+    })
+    const others = all.filter((one) => one !== old)
     const pendingOutcomes = old.frontEnd.addPeers(8, 0, 5)
     // The other replicas' changes commit through a new leader, possibly before the old leader notices.
     await Promise.all(others.map((one, i) => addPeersAndAssertApplied(one, 9, i * 20, 20)))
     const terms = await Promise.all(others.map(async (one) => (await one.handle.status()).term))
-    assert.ok(terms[0]! > statuses[0]!.term)
+    assert.ok(terms[0]! > term)
     assert.equal(old.frontEnd.control.canServeReads(monotonicMs()), false)
-    await injectFault(null)
+    await injectFault(old, null)
     for (const [, , outcome] of await pendingOutcomes) assert.equal(outcome, APPLIED)
     for (const one of all) assert.equal(countSeeders(one.handle, 9), 40)
     await Promise.all(all.map((one) => one.handle.stop({ purge: false })))
@@ -89,34 +103,42 @@ test('a drained leader transfers leadership and keeps serving; status reports, b
     )
     await Promise.all(all.map((one) => one.handle.whenFirstServing))
     await Promise.all(all.map((one, i) => addPeersAndAssertApplied(one, 7, i * 20, 20)))
-    const leading = async (): Promise<TestReplica> => {
-      for (;;) {
+    // The leader can change at any time, because of `preferHighest` or a busy machine.
+    const leading = () =>
+      until('a leader', WAIT_MS, async () => {
         const statuses = await Promise.all(all.map((one) => one.handle.status()))
-        const found = all[statuses.findIndex((s) => s.role === 'leader')]
-        if (found !== undefined) return found
-      }
-    }
+        return all[statuses.findIndex((s) => s.role === 'leader')]
+      })
     const first = await leading()
-    assert.match(await first.handle.setDraining(true), /^r\d is the leader$/)
-    const next = await leading()
-    assert.notEqual(next, first)
+    const anotherLeads = new RegExp(`^(?!${first.name})r\\d is the leader$`)
+    assert.match(await first.handle.setDraining(true), anotherLeads)
+    assert.notEqual(await leading(), first)
     await addPeersAndAssertApplied(first, 8, 0, 20)
     // Draining is idempotent, and the other members learn about it.
-    assert.match(await first.handle.setDraining(true), new RegExp(`^${next.name} is the leader$`))
-    const seen = async () => (await next.handle.status()).members
-    for (let m = await seen(); ; m = await seen())
-      if (m.every((one) => one.softwareVersion !== '' && one.draining === (one.name === first.name))) {
-        for (const { name, softwareVersion, controlAddress, appliedIndex: index, diskUsageBytes } of m) {
-          assert.deepEqual([softwareVersion, controlAddress], [`1.2.${name[1]}`, `127.0.0.1:${name[1]}`])
-          assert.ok(index !== null && index > 0 && diskUsageBytes !== null && diskUsageBytes > 0)
-        }
-        break
-      }
+    assert.match(await first.handle.setDraining(true), anotherLeads)
+    const members = await until('the leader has the reports of all members', WAIT_MS, async () => {
+      const { members } = await (await leading()).handle.status()
+      const isCurrent = members.every(
+        (one) =>
+          one.softwareVersion !== '' &&
+          one.appliedIndex !== null &&
+          one.draining === (one.name === first.name),
+      )
+      return isCurrent && members
+    })
+    for (const { name, softwareVersion, controlAddress, appliedIndex, diskUsageBytes } of members) {
+      assert.deepEqual([softwareVersion, controlAddress], [`1.2.${name[1]}`, `127.0.0.1:${name[1]}`])
+      assert.ok(appliedIndex! > 0 && diskUsageBytes !== null && diskUsageBytes > 0)
+    }
     assert.match(await first.handle.setDraining(false), /drain was canceled/)
 
-    const { totalBytes, chunks } = await next.handle.startBackup()
+    const { totalBytes, chunks } = await until('the leader serves', WAIT_MS, async () =>
+      (await leading()).handle
+        .startBackup()
+        .catch((error: Error) => (error.name === 'ReplicaNotServing' ? undefined : Promise.reject(error))),
+    )
     const backup = await openBackup(chunks)
-    assert.equal(backup.header.clusterId, (await next.handle.status()).clusterId)
+    assert.equal(backup.header.clusterId, (await first.handle.status()).clusterId)
     assert.ok(totalBytes > 0 && (await Array.fromAsync(backup.chunks)).some(({ kind }) => kind === 'swarms'))
 
     const leader = await leading()

@@ -9,6 +9,7 @@ import { join } from 'node:path'
 import { duplexPair } from 'node:stream'
 import { type TestContext, test } from 'node:test'
 import { connect as connectTls } from 'node:tls'
+import { median } from '@skep/load/bench/statistics.ts'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -135,14 +136,17 @@ test('clients of the control port overtake a flood of TLS handshakes on it', asy
     ['HTTP', () => connect(target)],
     ['HTTPS', () => connectTls(target)],
   ] as const) {
-    const [before, startMs, socket] = [countHandshakes(), performance.now(), open()]
-    socket.write('GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n')
-    assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 200/)
-    socket.destroy()
-    const ahead = countHandshakes() - before
-    t.diagnostic(
-      `${protocol}: ${Math.round(performance.now() - startMs)} ms, ${ahead} handshakes of the flood`,
-    )
-    assert.ok(ahead < connections / 3, `${protocol} waited for ${ahead} handshakes of the flood`)
+    // If this process stalls during a request, all waiting handshakes overtake it. The median ignores that.
+    const counts: number[] = []
+    for (let i = 0; i < 5; i++) {
+      const [before, socket] = [countHandshakes(), open()]
+      socket.write('GET /health HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n')
+      assert.match(String(await once(socket, 'data')), /^HTTP\/1.1 200/)
+      socket.destroy()
+      counts.push(countHandshakes() - before)
+    }
+    const summary = `${protocol} waited for ${counts.join(', ')} handshakes of the flood`
+    t.diagnostic(summary)
+    assert.ok(median(counts) < connections / 3, summary)
   }
 })

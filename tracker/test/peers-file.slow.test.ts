@@ -42,7 +42,6 @@ function setUpReplicas(t: TestContext) {
       ...LOCAL_FLAGS_WITH_JSON_LOGS,
       `--name=${name}`,
       `--data-dir=${join(dir, name)}`,
-      '--keepalive=300ms',
       '--replica-host=127.0.0.1',
       `--replica-port=${port}`,
       `--network-key-file=${join(dir, key)}`,
@@ -66,9 +65,7 @@ function setUpReplicas(t: TestContext) {
   return { dir, start, until }
 }
 
-test('a replica joins through a peers file, and one with the wrong key is rejected and reported', {
-  timeout: 90_000,
-}, async (t) => {
+test('a replica joins through a peers file, and one with the wrong key is rejected and reported', async (t) => {
   const { dir, start, until } = setUpReplicas(t)
   const port = await freePortSeries()
   const first = start('r0', port, [`--initial-members=r0=127.0.0.1:${port}`])
@@ -126,9 +123,7 @@ test('a replica joins through a peers file, and one with the wrong key is reject
   assert.match(twice.text(), /ID 7 is already used by r1: start r3 with another --id, or without --id/)
 })
 
-test('members that all changed their addresses find each other through the peers file, and an invalid file is reported', {
-  timeout: 90_000,
-}, async (t) => {
+test('members that all changed their addresses find each other through the peers file, and an invalid file is reported', async (t) => {
   const { dir, start, until } = setUpReplicas(t)
   const port = await freePortSeries()
   const [at0, at1] = [`127.0.0.1:${port}`, `127.0.0.1:${port + 10}`]

@@ -183,7 +183,7 @@ function storeWithPeers(peers: number): Store {
 
 /** Starts three replicas that can be killed and restarted. */
 async function setUpThreeReplicas(t: TestContext, ...flags: string[]) {
-  const extraFlags = ['--keepalive=500ms', '--prefer-highest=off', '--allow-faults', ...flags]
+  const extraFlags = ['--prefer-highest=off', '--allow-faults', ...flags]
   const cluster = await Replicas.startLocal(createTempDir(t), 3, { extraFlags })
   cluster.watchHealth()
   t.after(() => cluster.killAll())

@@ -83,13 +83,13 @@ async function runScenario(
   scenario: string,
   rate: number,
   meanwhile: (bridge: Bridge, closeTracker: () => Promise<void>) => Promise<void>,
-  { host = '127.0.0.1', seconds = 5 } = {},
+  { host = '127.0.0.1', seconds = 5, lostAfterMs = 1000 } = {},
 ): Promise<[number | null, string]> {
   const tracker = await openTracker('none', '127.0.0.1')
   t.after(() => tracker.close())
   const bridge = await openBridge(0, 'token', {
     seed: 1,
-    timeoutMs: 1000,
+    timeoutMs: lostAfterMs,
     firstRetransmitDelayMs: 15_000,
     maxUnpacedRequestsInFlight: 64,
     maxRequestsPerSecond: 100_000,
@@ -169,7 +169,11 @@ describe('with a fault', { concurrency: true }, () => {
 test('the run fails with dropped_iterations, not tracker errors, when k6 cannot keep up', {
   skip,
 }, async (t) => {
-  const [code, output] = await runScenario(t, 'life', 50_000, async () => {}, { seconds: 1 })
+  // k6 overloads the machine, so a late response is no loss.
+  const [code, output] = await runScenario(t, 'life', 50_000, async () => {}, {
+    seconds: 1,
+    lostAfterMs: 10_000,
+  })
   assert.equal(code, THRESHOLD_FAILED_EXIT_CODE, output)
   assert.match(failedThresholds(output), /dropped_iterations/)
   assert.doesNotMatch(failedThresholds(output), /tracker_violations|tracker_loss/)

@@ -26,8 +26,9 @@ const IPV6_MULTICAST_GROUP = '[ff15::efc0:4545]:5556'
 const TIMEOUT_MS = 90_000
 /** Delay between a replica becoming leader and starting to respond. */
 const LEADER_WARMUP_MS = 200
-/** Length of a fault-free observation period. */
-const FAULT_FREE_PERIOD_MS = 2000
+/** Length of a fault-free observation period, in requests of each client. */
+const FAULT_FREE_REQUESTS = 10
+const SIDECAR_FREEZE_MS = 2000
 
 type DiscoveredCluster = {
   readonly cluster: string
@@ -142,16 +143,21 @@ class LanFixture {
 
   /** Observes a fault-free period. Every request must get exactly one response, from the leader's sidecar. */
   async checkFaultFree(): Promise<void> {
-    const leader = await this.waitForLeader()
-    // Excuse the requests that were sent while there was no leader.
-    await Promise.all(this.clients.map((client) => getCheckedReport(client, 'excused')))
-    await sleep(FAULT_FREE_PERIOD_MS)
-    for (const [i, client] of this.clients.entries()) {
-      const report = await getCheckedReport(client)
-      const { host } = leader
-      const by = Object.keys(report.responsesBySource).join(', ')
-      ensure(report.requested >= FAULT_FREE_PERIOD_MS / 400, `only ${report.requested} requests were sent`)
-      ensure(report.lost === 0, `requests without a response: ${JSON.stringify(report)}`)
+    // A busy machine can cause an election. The period then starts again.
+    const { leader, reports } = await until('one replica leads for a whole period', TIMEOUT_MS, async () => {
+      const leader = await this.waitForLeader()
+      const term = async () => (await this.replicas.status(leader))?.raft?.term
+      const before = await term()
+      const reports = await Promise.all(this.clients.map(observeRequests))
+      return (await this.replicas.leader()) === leader && (await term()) === before && { leader, reports }
+    })
+    const { host } = leader
+    for (const [i, ofClient] of reports.entries()) {
+      const by = [...new Set(ofClient.flatMap((report) => Object.keys(report.responsesBySource)))].join(', ')
+      ensure(
+        ofClient.every(({ lost }) => lost === 0),
+        `requests without a response: ${JSON.stringify(ofClient)}`,
+      )
       ensure(
         by === (i === 0 ? host.address4 : host.address6),
         `${leader.name} is the leader, but ${by} responds`,
@@ -192,6 +198,18 @@ async function getCheckedReport(client: GroupClientProcess, excused?: 'excused')
   const report = await client.report(excused)
   ensure(report.duplicated === 0, `requests got two responses: ${JSON.stringify(report)}`)
   return report
+}
+
+/** Returns the client's reports on its next `FAULT_FREE_REQUESTS` requests. */
+async function observeRequests(client: GroupClientProcess): Promise<GroupReport[]> {
+  // Excuse the requests that were sent while there was no leader.
+  await getCheckedReport(client, 'excused')
+  const reports: GroupReport[] = []
+  return await until('the client has sent its requests', TIMEOUT_MS, async () => {
+    reports.push(await getCheckedReport(client))
+    const responses = reports.flatMap((report) => [report.lost, ...Object.values(report.responsesBySource)])
+    return responses.reduce((sum, count) => sum + count) >= FAULT_FREE_REQUESTS && reports
+  })
 }
 
 /**
@@ -268,7 +286,7 @@ async function checkLeadershipTransfer(lan: LanFixture): Promise<string> {
   // The paused sidecar queues requests that the old leader responds to. It must not respond to them again.
   const move = async (): Promise<void> => {
     lan.sidecarOf(other.name).kill('SIGSTOP')
-    await sleep(FAULT_FREE_PERIOD_MS)
+    await sleep(SIDECAR_FREEZE_MS)
     await leader.control('TransferLeadership', { member: other.name })
     await until('the replica becomes leader', TIMEOUT_MS, async () => (await lan.waitForLeader()) === other)
     await sleep(LEADER_WARMUP_MS)

@@ -18,7 +18,7 @@ function createGrpcClient(port: number) {
 export async function testClusterApi(t: TestContext, folder: string): Promise<void> {
   const dataDir = join(folder, 'cluster')
   const cluster = await Replicas.startLocal(dataDir, 3, {
-    extraFlags: ['--keepalive=300ms', '--prefer-highest=off'],
+    extraFlags: ['--prefer-highest=off'],
   })
   cluster.watchHealth()
   const [first, second, third] = cluster.all as [Replica, Replica, Replica]
