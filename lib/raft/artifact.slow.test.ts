@@ -1,14 +1,16 @@
 // Rebuilds the WebAssembly module and compares it byte for byte with the committed one. Requires Go 1.21 or
-// later, which downloads the exact version in go.mod if necessary.
+// later, which downloads the exact version in go.mod if necessary. If both tests pass, REWRITE=1 records the
+// hash of their inputs for artifact.test.ts.
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { type TestContext, test } from 'node:test'
+import { after, type TestContext, test } from 'node:test'
 import { fileURLToPath } from 'node:url'
 import { WASI } from 'node:wasi'
 import { readWasmBytes } from './artifact.ts'
+import { hashBuildFiles, VERIFIED_HASH_PATH } from './fixtures/build-hash.ts'
 import { webAssembly } from './webassembly.ts'
 
 const goModuleDir = fileURLToPath(new URL('./core/', import.meta.url))
@@ -34,6 +36,12 @@ function skipReason(): string | false {
 }
 
 const skip = skipReason()
+const passed = { build: false, goTests: false }
+
+after(() => {
+  if (process.env.REWRITE === '1' && passed.build && passed.goTests)
+    writeFileSync(VERIFIED_HASH_PATH, `${hashBuildFiles()}\n`)
+})
 
 function createTempFilePath(t: TestContext): string {
   const folder = mkdtempSync(join(tmpdir(), 'core-'))
@@ -50,6 +58,7 @@ test('the committed WebAssembly module matches a fresh build', { skip }, (t) => 
     built.equals(committed),
     `${built.length} bytes built, ${committed.length} committed: run core/build.sh`,
   )
+  passed.build = true
 })
 
 test('the Go tests of the core pass', { skip }, async (t) => {
@@ -62,4 +71,5 @@ test('the Go tests of the core pass', { skip }, async (t) => {
     skep: { read_entries: () => assert.fail('the Go tests must replace askHost') },
   })
   assert.equal(wasi.start(instance), 0, 'a Go test has failed; see the output')
+  passed.goTests = true
 })
