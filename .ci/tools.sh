@@ -11,13 +11,15 @@ install_test_tools() {
   if ! command -v mktorrent >/dev/null || ! command -v mergerfs >/dev/null || ! command -v unzip >/dev/null; then
     install_packages mktorrent mergerfs e2fsprogs unzip
   fi
-  # Any recent Go downloads the exact version that lib/raft/core/go.mod names.
+}
+
+# Any recent Go downloads the exact version that lib/raft/core/go.mod names.
+install_go() {
   if ! command -v go >/dev/null; then
     local prefix=$PWD/node_modules/.cache/go
     micromamba create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge go
     PATH=$prefix/bin:$PATH
   fi
-  npm run k6 -- --get
 }
 
 # For building rqbit, which no package index has as a program.
@@ -42,4 +44,4 @@ install_pwa() {
   flock pwa/ bash -c '[[ pwa/node_modules/.package-lock.json -nt pwa/package-lock.json ]] ||
     npm --prefix pwa ci --no-fund --no-audit'
 }
-export -f install_packages install_test_tools install_rust install_firefox install_pwa
+export -f install_packages install_test_tools install_go install_rust install_firefox install_pwa

@@ -1,38 +1,12 @@
 // Tests what `skep demo` exposes and what it leaves behind. pwa/e2e/demo.spec.ts tests its page.
 
 import assert from 'node:assert/strict'
-import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
 import { test } from 'node:test'
-import { type Demo, startDemo } from '@skep/testing/harness/demo.ts'
-import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
-import { runProgram } from '@skep/testing/harness/processes.ts'
+import { startDemo } from '@skep/testing/harness/demo.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { COMMAND_POLL_INTERVAL_MS, until } from '@skep/testing/harness/wait.ts'
-
-const TIMEOUT_MS = 60_000
-const LAN_ADDRESS = '10.87.0.1'
-const CREATE_LAN = `set -e; ip link set lo up; ip link add eth0 type veth peer name eth1
-  ip addr add ${LAN_ADDRESS}/24 dev eth0; ip link set eth0 up; ip link set eth1 up; exec "$@"`
-
-/** Returns the prefix of a command that runs in the demo's network namespace. */
-function enter({ child }: Demo): string[] {
-  return ['nsenter', `--target=${child.pid}`, '--net']
-}
-
-/** Returns the local addresses of the demo's listening TCP sockets and of its UDP sockets, without ports. */
-function addressesOf(demo: Demo, commandPrefix: readonly string[] = []): string[] {
-  const [file, ...args] = [...commandPrefix, 'ss', '-tulpnH']
-  const lines = execFileSync(file!, args, { encoding: 'utf8' }).split('\n')
-  const pids = demo.processes().map(({ pid }) => pid)
-  const own = lines.filter((line) => pids.some((pid) => line.includes(`pid=${pid},`)))
-  return [...new Set(own.map((line) => line.split(/\s+/)[4]!.replace(/:\d+$/, '')))].sort()
-}
-
-async function assertNothingIsLeft(demo: Demo): Promise<void> {
-  await until('the end of all processes', TIMEOUT_MS, () => demo.processes().length === 0)
-  assert.deepEqual(readdirSync(demo.home), [])
-}
+import { addressesOf, assertNothingIsLeft, TIMEOUT_MS } from './fixtures/processes.ts'
 
 test('the demo', async (t) => {
   // The user's own options must not reach the demo's programs.
@@ -104,51 +78,6 @@ test('the demo', async (t) => {
 
   await t.test('leaves no process or file after SIGKILL, although a replica is frozen', async () => {
     demo.child.kill('SIGKILL')
-    await assertNothingIsLeft(demo)
-  })
-})
-
-const NEEDS_ROOT = { skip: !canCreateNamespaces() && 'root: needed to create a network namespace' }
-
-test('with --lan and without multicast, the demo', NEEDS_ROOT, async (t) => {
-  await using demo = await startDemo({
-    flags: ['--lan'],
-    env: { SKEP_NO_NATIVE: '1' },
-    commandPrefix: ['unshare', '--net', 'sh', '-c', CREATE_LAN, 'sh'],
-  })
-  const [base, code] = (await demo.waitFor(/Phone +(\S+)/)).split('#pair=')
-  const curl = async (url: string, ...args: string[]) =>
-    (await runProgram([...enter(demo), 'curl', '-sk', '--noproxy', '*', '-w', ' %{http_code}', url, ...args]))
-      .out
-
-  await t.test('says that multicast does not work', async () => {
-    await demo.waitFor(/(multicast does not work)/)
-  })
-
-  await t.test('opens only its page to the network, with TLS and a QR code', async () => {
-    assert.match(demo.text(), /[▀▄█]{20}/)
-    assert.deepEqual(addressesOf(demo, enter(demo)), [LAN_ADDRESS, '127.0.0.1'])
-    assert.match(await curl(base!), /<!doctype html>.* 200$/is)
-    assert.equal(await curl(base!.replace('https:', 'http:')), ' 000')
-  })
-
-  await t.test("keeps the agent's checks of codes, tokens and origins", async () => {
-    const pairing = ['--data', JSON.stringify({ code, name: 'phone' })]
-    assert.match(await curl(`${base}demo/kill`, '-XPOST'), / 401$/)
-    assert.match(await curl(`${base}pair`, ...pairing, '-H', 'origin: https://other.example'), / 403$/)
-    assert.match(await curl(`${base}pair`, ...pairing, '-H', 'host: other.example'), / 403$/)
-    assert.match(await curl(`${base}pair`, ...pairing), /"token"/)
-    assert.match(await curl(`${base}pair`, ...pairing), /"refused":"used"/)
-  })
-
-  await t.test('measures a kill from outside too', async () => {
-    process.kill(demo.processes().find(({ title }) => title === 'skep r1')!.pid, 'SIGKILL')
-    await demo.waitFor(/r1 .* was killed\n(?:.*\n)*?.*joins paused .* has (\d+) of the \1 acknowledged peers/)
-  })
-
-  await t.test('leaves no process or file after Ctrl-C', async () => {
-    demo.child.kill('SIGINT')
-    assert.equal((await demo.ended).code, 0)
     await assertNothingIsLeft(demo)
   })
 })

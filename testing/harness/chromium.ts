@@ -28,13 +28,16 @@ const DISABLED_FEATURES = [
   'WebRtcHideLocalIpsWithMdns',
 ]
 
-/** Returns the path of Chromium, from `SKEP_E2E_CHROMIUM` or else from the PATH. Root gets Debian's. */
+/**
+ * Returns the path of Chromium. `SKEP_E2E_CHROMIUM` is its path, or the name of a program such as
+ * `chromium-headless-shell`. For root, it installs a missing program from Debian.
+ */
 export function findChromium(): string {
-  const named = process.env.SKEP_E2E_CHROMIUM
-  if (named !== undefined) return named
-  installPrograms('chromium')
-  if (!hasProgram('chromium')) throw new Error('Chromium was not found; set SKEP_E2E_CHROMIUM to its path')
-  return execFileSync('sh', ['-c', 'command -v chromium'], { encoding: 'utf8' }).trim()
+  const program = process.env.SKEP_E2E_CHROMIUM || 'chromium'
+  if (program.includes('/')) return program
+  installPrograms(program)
+  if (!hasProgram(program)) throw new Error(`${program} was not found; set SKEP_E2E_CHROMIUM to its path`)
+  return execFileSync('sh', ['-c', `command -v ${program}`], { encoding: 'utf8' }).trim()
 }
 
 /** Returns the options for Playwright's `launch`. */

@@ -21,9 +21,11 @@ export const FIXED_SEED_COUNTS: Readonly<Record<string, number>> = {
   operator: 12,
   'operator --crashes': 6,
   'operator --torrents': 4,
-  'fuzz --mode parsers': 1,
+  'fuzz --mode parsers --cases 2000': 1,
+  'fuzz --mode parsers': 0,
   'fuzz --mode leaks': 0,
-  'fuzz --mode packets': 1,
+  'fuzz --mode packets --cases 300000': 1,
+  'fuzz --mode packets': 0,
   'fuzz --mode socket': 1,
   'fuzz --mode socket --seconds 45': 0,
 }

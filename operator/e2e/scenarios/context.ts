@@ -15,6 +15,8 @@ export const RELEASE_NAME = 'skep'
 export const CLUSTER_NAME = 'skep'
 /** Extra measurement time after an event, so that requests still in flight count toward it. */
 const MEASURE_AFTER_EVENT_MS = 1500
+/** Most polls are requests to the API server, which shares the machine with the cluster. */
+const API_POLL_INTERVAL_MS = 250
 
 export type Member = {
   name: string
@@ -101,10 +103,15 @@ export async function waitFor(
   check: () => Promise<string | undefined>,
 ): Promise<void> {
   let reason: string | undefined
-  await until(what, scaledTimeout(timeoutSeconds) * 1000, async () => {
-    reason = await check().catch((error: Error) => error.message)
-    return reason === undefined
-  }).catch((error: Error) => {
+  await until(
+    what,
+    scaledTimeout(timeoutSeconds) * 1000,
+    async () => {
+      reason = await check().catch((error: Error) => error.message)
+      return reason === undefined
+    },
+    API_POLL_INTERVAL_MS,
+  ).catch((error: Error) => {
     throw new Error(`${error.message}: ${reason}`)
   })
 }

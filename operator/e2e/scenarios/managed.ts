@@ -177,7 +177,7 @@ function managedScenario(
   return {
     name,
     what,
-    inDefaultTier: name === 'managed',
+    inDefaultTier: false,
     installsOwnCluster: true,
     needsTestCluster: true,
     minutes: 15,

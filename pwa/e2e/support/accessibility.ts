@@ -8,7 +8,11 @@ import { DESKTOP, type Device, PHONE, type Testbed } from './testbed.ts'
 
 /** Maximum cumulative layout shift of a screen. 0.1 is the Web Vitals threshold for "good". */
 const MAX_LAYOUT_SHIFT = 0.1
-const AXE_RULE_TAGS = ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice']
+/** The themes differ only in their colors, so the other rules run in one of them. */
+const AXE_RULES_BY_THEME = {
+  light: ['wcag2a', 'wcag2aa', 'wcag21a', 'wcag21aa', 'wcag22aa', 'best-practice'],
+  dark: ['color-contrast', 'link-in-text-block'],
+}
 
 /**
  * Checks all screens of the web UI at `url`. `screens` prepares the browser page and returns the routes.
@@ -28,7 +32,7 @@ export async function checkAccessibility(
       for (const screen of await screens(page)) {
         await openScreen(page, screen)
         await waitForScreen(page)
-        violations.push(...(await findAxeViolations(page, `${screen} ${colorScheme}`)))
+        violations.push(...(await findAxeViolations(page, `${screen} ${colorScheme}`, colorScheme)))
         await assertNoOverflow(page)
         if (reducedMotion === 'reduce') {
           await assertNoMotion(page)
@@ -58,18 +62,22 @@ export async function checkInBothThemes(page: Page, name: string): Promise<void>
   for (const colorScheme of ['dark', 'light'] as const) {
     await page.emulateMedia({ colorScheme })
     await page.screenshot({ path: test.info().outputPath(`${name}-${colorScheme}.png`) })
-    expect.soft(await findAxeViolations(page, name)).toEqual([])
+    expect.soft(await findAxeViolations(page, name, colorScheme)).toEqual([])
   }
   await assertNoOverflow(page)
   await assertControlsAreDrawnWell(page, name)
   if (page.viewportSize()!.width === PHONE.viewport.width) await assertNoCoveredControls(page, name)
 }
 
-async function findAxeViolations(page: Page, name: string): Promise<string[]> {
+async function findAxeViolations(
+  page: Page,
+  name: string,
+  theme: keyof typeof AXE_RULES_BY_THEME = 'light',
+): Promise<string[]> {
   if (await page.evaluate("typeof axe === 'undefined'"))
     await page.evaluate(readFileSync(createRequire(import.meta.url).resolve('axe-core/axe.min.js'), 'utf8'))
   const { violations } = await page.evaluate<{ violations: { id: string; nodes: { html: string }[] }[] }>(
-    `axe.run({ runOnly: ${JSON.stringify(AXE_RULE_TAGS)} })`,
+    `axe.run({ runOnly: ${JSON.stringify(AXE_RULES_BY_THEME[theme])} })`,
   )
   return violations.map(({ id, nodes }) => `${name}: ${id}: ${nodes[0]!.html.slice(0, 120)}`)
 }

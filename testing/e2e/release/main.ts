@@ -165,7 +165,8 @@ async function testNpx(all: Installations): Promise<void> {
 
 /**
  * Installs the package in an empty project, checks the types of the examples, and runs them and the command
- * on the oldest supported release of each version of Node.js.
+ * on the oldest supported release of each version of Node.js. Without `--full`, it uses only the
+ * oldest version.
  */
 async function testLibrary(all: Installations): Promise<void> {
   const home = all.createHome('library')
@@ -182,7 +183,7 @@ async function testLibrary(all: Installations): Promise<void> {
   writeFileSync(join(home, 'misuse.ts'), misuse)
   const flags = ['--noEmit', '--strict', '--module', 'nodenext', '--target', 'esnext']
   await run([join(ROOT, 'node_modules/.bin/tsc'), ...flags, ...globSync('*.ts', { cwd: home })], home, env)
-  for (const version of OLDEST_NODE_VERSIONS) {
+  for (const version of options.full ? OLDEST_NODE_VERSIONS : OLDEST_NODE_VERSIONS.slice(0, 1)) {
     const node = join(await unpackNpmPackage(`node-linux-${process.arch}@${version}`), 'bin/node')
     const cwd = mkdtempSync(join(home, `node-${version}-`))
     await runIsolated(['examples.ts', node], cwd, env)
@@ -263,7 +264,7 @@ const { folder, options } = await enterSuite<{ full?: true }>(
   suiteCommand(
     'release',
     'Build the release, then install and start each artifact. Needs Linux and root.',
-  ).option('--full', 'Also test npm 10, npx and the Dockerfile.'),
+  ).option('--full', 'Also test npm 10, npx, the Dockerfile and each version of Node.js.'),
 )
 if (!canCreateNamespaces()) skipSuite('root', 'the release suite needs Linux namespaces')
 chmodSync(folder, 0o755)

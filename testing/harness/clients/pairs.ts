@@ -21,6 +21,8 @@ const LARGE_CONTENT_BYTES = 64 << 20
 const SMALL_CONTENT_BYTES = 4 << 20
 /** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEEDER_TIMEOUT_MS = 120_000
+/** Each poll hashes the whole file. */
+const HASH_POLL_INTERVAL_MS = 1000
 const DOWNLOAD_TIMEOUT_MS = 90_000
 /** First peer port. Each pair has its own ports, because pairs on loopback share one port space. */
 const FIRST_PORT = 7001
@@ -133,13 +135,14 @@ export async function transfer(
       return counts !== undefined && counts.seeders > 0
     })
     const leecher = start(1)
-    await until('the download completes', DOWNLOAD_TIMEOUT_MS, async () => {
+    const isComplete = async () => {
       const there = await hasContent(join(to, name), content)
       if (there !== undefined || leecher.ended() === undefined) return there
       // Some clients exit on completion, so the file may have been finished since the last check.
       if ((await hasContent(join(to, name), content)) === true) return true
       throw new Error(`the downloader exited: ${leecher.ended()}`)
-    })
+    }
+    await until('the download completes', DOWNLOAD_TIMEOUT_MS, isComplete, HASH_POLL_INTERVAL_MS)
   } catch (error) {
     const tails = programs.map(({ log }) => `--- ${log}\n${logTail(log)}`).join('\n')
     throw new Error(`${(error as Error).message}\n${tails}`)
