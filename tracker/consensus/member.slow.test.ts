@@ -36,6 +36,45 @@ test('three members elect the one with the highest ID, and changes submitted to 
   c.assertConsistent()
 })
 
+// The last value is the leader's.
+for (const values of [
+  [1000, 1000, 3000],
+  [3000, 3000, 1000],
+  [200, 200, 1000],
+  [200, 1000, 5000],
+  [5000, 200, 200, 200, 200],
+  [5000, 1000, 1000, 1000, 5000],
+])
+  test(`with the keepalives ${values.join(', ')}, the leader stays, and no lease outlasts it`, async () => {
+    const ids = FIVE_MEMBER_IDS.slice(0, values.length)
+    const c = await Cluster.of(ids, { keepaliveMsOf: (id) => values[ids.indexOf(id)]! })
+    const leaderId = ids.at(-1)!
+    assert.ok(await c.runUntil(() => c.leader?.id === leaderId), 'the highest ID did not lead')
+    await waitForLeases(c)
+    const holders = () => c.liveNodes.filter((l) => l.member.canServeReads(l.localNowMs)).map(({ id }) => id)
+    assert.equal(await c.runUntil(() => holders().length < ids.length, 15_000), false, 'a lease had a gap')
+    const minority = ids.length === 3 ? [leaderId] : [ids[0]!, leaderId]
+    const majority = ids.filter((id) => !minority.includes(id))
+    c.partition(minority, majority)
+    assert.ok(await c.runUntil(() => majority.some((id) => c.nodesById.get(id)!.member.replica.isLeader)))
+    assert.deepEqual(
+      holders().filter((id) => minority.includes(id)),
+      [],
+    )
+  })
+
+test('a transfer waits until a restarted target with a longer keepalive may campaign', async () => {
+  const keepalives = new Map<number, number>()
+  const c = await Cluster.of(THREE_MEMBER_IDS, { keepaliveMsOf: (id) => keepalives.get(id) ?? 1000 })
+  await waitForLeases(c)
+  c.kill(12)
+  keepalives.set(12, 3000)
+  await c.restart(12)
+  const { member, localNowMs } = c.leader!
+  void member.transferLeadership(12, 'request', localNowMs)
+  assert.ok(await c.runUntil(() => c.leader?.id === 12, 8000))
+})
+
 test('all members of an idle cluster hold a lease without interruption', async () => {
   const c = await Cluster.of(FIVE_MEMBER_IDS)
   await waitForLeases(c)

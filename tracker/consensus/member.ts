@@ -48,6 +48,7 @@ import {
 } from './transport/frames/frame.ts'
 import { decodeBatch, decodeBatchRejection } from './transport/frames/frame-body.ts'
 
+const ELECTION_TICKS = TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES
 const CUT_OFF_TEXT = 'its links to a majority are bad'
 const OWN_CUT_OFF_TEXT = "this replica's own links to a majority are bad"
 
@@ -95,7 +96,7 @@ export class Member<T> {
     const { memberId, transport } = options
     this.tickMs = options.keepaliveMs / TICKS_PER_KEEPALIVE
     const { tickMs } = this
-    const electionTicks = TICKS_PER_KEEPALIVE * MAX_MISSED_KEEPALIVES
+    const electionTicks = ELECTION_TICKS
     this.leaseTracker = new ReadLeaseTracker(memberId, leaseDurationMs(electionTicks, tickMs), (to) =>
       transport.sendKeepalive(to),
     )
@@ -139,6 +140,7 @@ export class Member<T> {
     const { options } = this
     return new LinkMonitor({
       ...options,
+      isKeepaliveKnown: (id) => this.peers.keepalivesMs.get(id) !== undefined,
       voterIds: () => this.voterIds,
       otherMemberIds: () => this.otherMemberIds,
       term: () => this.term,
@@ -397,7 +399,8 @@ export class Member<T> {
   fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void {
     stamp.diskFailing = this.diskStallHandler.isDiskFailing
     stamp.writeTimeMs = Math.max(1, this.diskStallHandler.writeTimer.writeTimeMs(this.nowMs))
-    this.leaseTracker.fillLeaseHeaderFields(to, stamp, this.raftStatus, this.nowMs)
+    const leaseMs = leaseDurationMs(ELECTION_TICKS, this.tickMsOf(to))
+    this.leaseTracker.fillLeaseHeaderFields(to, leaseMs, stamp, this.raftStatus, this.nowMs)
   }
 
   private renewLease(): void {
@@ -575,6 +578,27 @@ export class Member<T> {
     if (member === this.raftStatus.leader) this.forwarder.scheduleResend()
   }
 
+  /** Records the `--keepalive` of a member. Call it before any frame of that member's process is received. */
+  setKeepaliveOf(member: number, keepaliveMs: number | undefined): void {
+    this.peers.keepalivesMs.set(member, keepaliveMs)
+    this.followShortestKeepalive(this.replica.confState)
+  }
+
+  /**
+   * The voters' keepalives differ while the option is being changed. A leader then sends heartbeats and
+   * limits its lease by the shortest, because that voter is the first to help elect another leader.
+   */
+  private followShortestKeepalive({ voters, votersOutgoing }: ConfState): void {
+    const ids = [this.options.memberId, ...voters, ...votersOutgoing]
+    this.replica.tickMs = Math.min(...ids.map((id) => this.tickMsOf(id)))
+    this.leaseTracker.setLeaderLeaseDuration(leaseDurationMs(ELECTION_TICKS, this.replica.tickMs))
+  }
+
+  /** A member that has not reported its keepalive is taken to have this member's. */
+  private tickMsOf(id: number): number {
+    return (this.peers.keepalivesMs.get(id) ?? this.options.keepaliveMs) / TICKS_PER_KEEPALIVE
+  }
+
   /** Records that `member` has started, and discards its timestamps. */
   onMemberStarted(member: number, incarnation: number, nowMs: number): void {
     if (incarnation > 1) this.peers.restartedAtMs.set(member, nowMs)
@@ -620,6 +644,7 @@ export class Member<T> {
     if (is) this.isRemovedFromCluster = false
     if (entry !== null) this.leadershipTransfers.isPinned = false
     this.batcher.dropBatchesOfNonMembers(this.memberIds)
+    this.followShortestKeepalive(confState)
     if (entry === null) this.leaveJointGuard = new LeaveJointGuard(confState, this.replica.appliedIndex)
     else this.leaveJointGuard.onConfigurationChange(confState, entry.index)
     this.options.onConfigurationChange?.(confState, entry)

@@ -340,10 +340,14 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       hasWorkForLoop = false
     },
     fillRaftHeaderFields: (to, stamp) => member.fillRaftHeaderFields(to, stamp),
-    rejectionForHello: (hello, rival) =>
-      rejectionIfNotMember(membersMachine.directory, replica.confState, replica.appliedIndex, hello) ??
-      rejectionIfRunningFromCopy(incarnations, replica, hello, rival) ??
-      recordVersionAndRejectIfOld(member.peers, parts.swarmTable.clusterVersion, hello),
+    rejectionForHello: (hello, rival) => {
+      const rejection =
+        rejectionIfNotMember(membersMachine.directory, replica.confState, replica.appliedIndex, hello) ??
+        rejectionIfRunningFromCopy(incarnations, replica, hello, rival) ??
+        recordVersionAndRejectIfOld(member.peers, parts.swarmTable.clusterVersion, hello)
+      if (rejection === null) member.setKeepaliveOf(hello.from, hello.keepaliveMs)
+      return rejection
+    },
     onMemberConnected: (id) => {
       mainLoopCallbacks.onRejectedAsCopy('')
       mainLoopCallbacks.runAndWakeLoop(() => member.onMemberConnected(id))

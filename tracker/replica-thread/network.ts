@@ -106,6 +106,7 @@ export class Network {
       name,
       address: options.address,
       maxClusterVersion: host.maxClusterVersion,
+      keepaliveMs: options.keepaliveMs,
       incarnation: 0,
     }
     this.transport = host.createTransport({

@@ -219,6 +219,8 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
        * The applied index in the member's last status report (about a second old), or null before its first.
        */
       appliedIndex: report?.applied ?? null,
+      /** The member's `--keepalive`, or 0 if it is unknown. */
+      keepaliveMs: isLocalReplica ? parts.keepaliveMs : (peers.keepalivesMs.get(id) ?? 0),
       softwareVersion: report?.version ?? '',
       offeredMiB: report?.offeredMiB ?? 0,
       diskUsageBytes: report?.diskBytes ?? null,

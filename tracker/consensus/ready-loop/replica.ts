@@ -76,6 +76,8 @@ export class Replica {
   readonly proposals = new PendingProposals()
   private hardState: HardState
   private messagesAwaitingWrite: { to: number; data: Uint8Array }[] = []
+  /** The duration of a Raft tick, which may change at any time. */
+  tickMs: number
   private lastTickAtMs: number
   private appliedTerm: number
   private writeInProgress = false
@@ -120,6 +122,7 @@ export class Replica {
     this.confState = core.confState(this.raftNodeHandle)
     this.hardState = log.hardState ?? { term: 0, vote: 0, commit: 0 }
     this.status = core.status(this.raftNodeHandle)
+    this.tickMs = options.tickMs
     this.lastTickAtMs = nowMs
     this.snapshots = new Snapshotter(options, this.raftNodeHandle)
   }
@@ -187,8 +190,8 @@ export class Replica {
   nextDueMs(nowMs: number, needsLeaderTicks = true): number {
     // Any iteration runs the elapsed ticks, so they need no wake-ups of their own. A leader's heartbeat is
     // then at most one tick late, and a follower is woken by the next heartbeat.
-    const { tickMs, heartbeatTicks } = this.options
-    const tick = this.lastTickAtMs + heartbeatTicks * tickMs
+    const { tickMs } = this
+    const tick = this.lastTickAtMs + this.options.heartbeatTicks * tickMs
     if (!this.isLeader) return tick + (this.status.role === 'leader' ? 0 : tickMs)
     const entry = this.options.entrySource.nextDueMs(nowMs)
     // Every tick counts while proposals are paused, so that the end of the pause is noticed.
@@ -235,12 +238,12 @@ export class Replica {
   }
 
   runElapsedTicks(nowMs: number): void {
-    const { tickMs, core } = this.options
+    const { tickMs } = this
     let ticks = Math.max(0, Math.floor((nowMs - this.lastTickAtMs) / tickMs))
     this.lastTickAtMs += ticks * tickMs
     // Drop excess ticks after the thread was blocked, so that the pause does not trigger an election.
     for (ticks = Math.min(ticks, MAX_MISSED_TICKS_TO_REPLAY); ticks > 0; ticks--)
-      core.tick(this.raftNodeHandle)
+      this.options.core.tick(this.raftNodeHandle)
   }
 
   /** Checks that a Ready revokes no term, vote or commit (Raft paper, figures 2 and 3). */

@@ -3,6 +3,7 @@
 // authenticated status.
 
 import type { MessageInitShape } from '@bufbuild/protobuf'
+import { formatMilliseconds } from '@skep/runtime/options/values.ts'
 import { formatCount } from '@skep/wire/format.ts'
 import {
   type MemberSchema,
@@ -309,6 +310,11 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
       warnings.push(
         `the clock of ${name} differs from this replica's by about ${Math.round(Math.abs(clockOffsetMs) / 1000)} s, so passkeys expire at different times; synchronize the clocks`,
       )
+  const known = status.members.filter(({ keepaliveMs }) => keepaliveMs > 0)
+  if (new Set(known.map(({ keepaliveMs }) => keepaliveMs)).size > 1)
+    warnings.push(
+      `--keepalive differs (${known.map(({ name, keepaliveMs }) => `${name}: ${formatMilliseconds(keepaliveMs)}`).join(', ')}), so a failover can outlast a request; restart the replicas one by one with the same value`,
+    )
   if (status.consistency === 'relaxed')
     warnings.push('--consistency relaxed: acknowledged changes may be lost if a replica fails')
   const graceHours = allowListGraceHoursOf(sources.store)

@@ -24,7 +24,8 @@ export type LeaseInput = {
 
 export class ReadLeaseTracker {
   private readonly selfId: number
-  private readonly leaseDurationMs: number
+  /** The duration of this member's lease as the leader. */
+  private leaseDurationMs: number
   private readonly grantsFromLeader: FollowerLeaseGrants
   private readonly sendKeepalive: (to: number) => void
   /** The members that this leader has already told about its read lease in this term. */
@@ -43,6 +44,11 @@ export class ReadLeaseTracker {
     this.leaseDurationMs = leaseMs
     this.grantsFromLeader = new FollowerLeaseGrants(leaseMs)
     this.sendKeepalive = keepalive
+  }
+
+  setLeaderLeaseDuration(leaseMs: number): void {
+    this.leaseDurationMs = leaseMs
+    this.lastLeaderLeaseInput = null
   }
 
   /** Updates the term and leader from the core's status. Returns true if the term changed. */
@@ -108,12 +114,23 @@ export class ReadLeaseTracker {
       }
   }
 
-  fillLeaseHeaderFields(to: number, stamp: RaftHeaderFields, status: Status, nowMs: number): void {
+  /**
+   * The recipient subtracts the lease's age from `recipientLeaseMs`, its own lease duration. If that is the
+   * longer one, the age includes the difference, so that its lease does not outlast the leader's.
+   */
+  fillLeaseHeaderFields(
+    to: number,
+    recipientLeaseMs: number,
+    stamp: RaftHeaderFields,
+    status: Status,
+    nowMs: number,
+  ): void {
     const isLeader = status.role === 'leader'
     stamp.term = status.term
     stamp.isLeader = isLeader
+    const excessMs = Math.max(0, recipientLeaseMs - this.leaseDurationMs)
     stamp.leaseAgeMs =
-      isLeader && nowMs < this.leaseUntilMs ? this.leaseAgeMs(nowMs) : Number.POSITIVE_INFINITY
+      isLeader && nowMs < this.leaseUntilMs ? this.leaseAgeMs(nowMs) + excessMs : Number.POSITIVE_INFINITY
     stamp.leaderCommitIndex = isLeader ? status.commit : 0
     stamp.echoedTimestampUs = this.timestampEchoes.timestampToEchoTo(to)
   }

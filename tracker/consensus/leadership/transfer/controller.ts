@@ -2,6 +2,7 @@
 // rules.ts decides, and collects the facts for those rules.
 
 import type { Status } from '@skep/raft'
+import { MAX_MISSED_KEEPALIVES } from '../../../threads/timeouts.ts'
 import type { LeaderBatcher } from '../../batches/leader.ts'
 import type { EventLog } from '../../member/events.ts'
 import type { MemberOptions } from '../../member/options.ts'
@@ -231,8 +232,9 @@ export class LeadershipTransfers {
     // Changes wait while the target catches up, which takes a few round trips and writes.
     const writeMs = diskStallHandler.writeTimer.writeTimeMs(nowMs)
     const pauseMs = Math.min(timeoutMs, timeUnitMs(options.keepaliveMs) + 3 * writeMs)
-    // A restarted member ignores TimeoutNow for one election timeout (leadership/election/candidacy.ts).
-    const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(targetId) ?? -Infinity) + timeoutMs)
+    // A restarted member ignores TimeoutNow for its own election timeout (leadership/election/candidacy.ts).
+    const ignoresForMs = MAX_MISSED_KEEPALIVES * (peers.keepalivesMs.get(targetId) ?? options.keepaliveMs)
+    const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(targetId) ?? -Infinity) + ignoresForMs)
     const transfer = new LeadershipTransfer(targetId, term, startAtMs, startAtMs + pauseMs)
     this.member.batcher.isPausedForTransfer = nowMs >= startAtMs
     this.unconfirmed = handover
