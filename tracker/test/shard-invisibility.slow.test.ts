@@ -34,18 +34,26 @@ testOnOneAndThreeShards(
   'shards are invisible',
   { flags: ['--trusted-proxies=127.0.0.1/32'] },
   {
-    async '/stats counts the torrents and peers of all shards'(d) {
+    async '/stats counts the torrents and peers of all shards, but no hidden ones'(d) {
       const infoHashes = await d.newTorrents()
       for (const infoHash of infoHashes) {
         await d.announce({ infoHash, port: 1, left: 0 })
         for (const port of [2, 3]) await d.announce({ infoHash, port })
       }
+      const hidden = await d.newTorrents()
+      for (const infoHash of hidden)
+        for (const [left, address] of ['8.8.8.8', '2001:4860::1'].entries())
+          await d.announce({ infoHash, left, address })
+      await d.succeeds(`access deny add ${hidden.join(' ')} --yes`)
       const expected = [1, 3, 1, 2, 0].map((count) => count * infoHashes.length).join()
       for (const replica of d.cluster.replicas)
         await until(`/stats shows ${expected}`, WAIT_MS, async () => {
           const { torrents, peers, seeders, leechers, uncountedShards = 0 } = await statsOf(replica)
           return [torrents, peers, seeders, leechers, uncountedShards].join() === expected
         })
+      const { text } = await httpGet(d.firstReplica.httpPort, '/metrics')
+      const gauges = text.match(/(?<=^skep_(torrents|torrents_unseeded|peers\{.*\}) ).*/gm)
+      assert.deepEqual(gauges, ['1', '0', '3', '0', '0'])
     },
 
     async 'a hybrid torrent keeps its v2 swarm when it is registered and removed'(d) {

@@ -75,7 +75,7 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     'Seconds in which the budget of short announce intervals for lonely peers was used up',
     (f) => f.shortIntervalsExhaustedSeconds,
   ),
-  defineGauge('skep_torrents', 'Torrents in the swarm table', (f) => f.tableStats.torrentCount),
+  defineGauge('skep_torrents', 'Torrents that are not hidden', (f) => f.tableStats.torrentCount),
   defineGauge(
     'skep_torrents_unseeded',
     'Torrents that have leechers but no seeder',
@@ -88,7 +88,7 @@ export const METRICS: readonly Metric<MetricValues>[] = [
   ),
   defineGauge(
     'skep_peers',
-    'Peers in the swarm table; a dual-stack client counts in both families, and webrtc peers use IPv6 capacity',
+    'Peers of torrents that are not hidden; a dual-stack client counts in both families, and webrtc peers use IPv6 capacity',
     (f) => ({
       ipv4: f.tableStats.ipv4PeerCount,
       ipv6: f.tableStats.ipv6PeerCount,

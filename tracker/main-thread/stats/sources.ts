@@ -114,19 +114,21 @@ export function responseCountOf({ udp, http }: StatsSources): number {
   )
 }
 
+/** The metrics are public, so the counts leave out hidden swarms. */
 export function tableStatsOf({ store, peerTotals }: StatsSources) {
   const { limits } = store
+  const counts = peerTotals.read()
   return {
-    torrentCount: store.torrentCount,
+    torrentCount: counts.torrents,
     /** Number of torrents that had leechers but no seeder in the last table scan. */
-    unseededTorrents: peerTotals.unseededTorrents,
+    unseededTorrents: counts.unseededTorrents,
     torrentsCapacity: limits.torrents,
-    ipv4PeerCount: store.peers4.storedPeerOrTagCount,
+    ipv4PeerCount: counts.ipv4Peers,
     ipv4PeerCapacity: limits.pages4 * UNITS_PER_PAGE,
-    ipv6PeerCount: store.peers6.storedPeerOrTagCount - store.webPeerCount,
+    ipv6PeerCount: counts.ipv6Peers,
     ipv6PeerCapacity: limits.pages6 * UNITS_PER_PAGE,
     /** Number of WebTorrent peers. They use the IPv6 peer capacity. */
-    webTorrentPeerCount: store.webPeerCount,
+    webTorrentPeerCount: counts.browsers,
     bytesInUse: store.bytesInUse,
     /** How often each swarm table event has occurred, keyed by the event names in `COUNTER_NAMES`. */
     eventCountsByName: store.readAllCounters(),

@@ -74,7 +74,8 @@ test('the table scan counts seeders, leechers and torrents without a seeder', ()
   assert.equal(store.torrentCount, 300)
   const peerTotals = createPeerTotalsScanner(store)
   peerTotals.scanNextSlice()
-  assert.deepEqual([peerTotals.seeders, peerTotals.leechers, peerTotals.unseededTorrents], [290, 610, 10])
+  const { seeders, leechers, unseededTorrents } = peerTotals.read()
+  assert.deepEqual([seeders, leechers, unseededTorrents], [290, 610, 10])
 })
 
 test('warns when a replicated setting overrides an explicit option, but not when it overrides a default', () => {

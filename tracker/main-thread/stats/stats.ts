@@ -155,9 +155,9 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       leaderControlAddress: leader?.controlAddress ?? '',
     },
     table: {
-      torrents: BigInt(table.torrentCount),
+      torrents: BigInt(store.torrentCount),
       torrentsCapacity: BigInt(table.torrentsCapacity),
-      peers: BigInt(table.ipv4PeerCount + table.ipv6PeerCount + table.webTorrentPeerCount),
+      peers: BigInt(store.peerCount),
       peersIpv4Capacity: BigInt(table.ipv4PeerCapacity),
       peersIpv6Capacity: BigInt(table.ipv6PeerCapacity),
       bytesInUse: BigInt(table.bytesInUse),

@@ -1,47 +1,63 @@
-// Counts the seeders and leechers of all torrents. The table is scanned in small slices, one per second, so
-// that the scan never blocks requests. The totals are approximate while the table changes.
+// Counts the swarms that clients can see, which excludes hidden ones. The table is scanned in small slices,
+// one per second, so that the scan never blocks requests. The totals are approximate while the table changes.
 
+import { isSwarmHidden } from '../../swarm/peers/hidden-swarms.ts'
+import { browserCountOf } from '../../swarm/peers/web-peers.ts'
 import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** Number of torrent records scanned per step, which takes about a millisecond. */
 const TORRENTS_PER_SCAN_SLICE = 65_536
 
-export type PeerTotalsScanner = {
-  readonly seeders: number
-  readonly leechers: number
+const NO_COUNTS = {
+  torrents: 0,
   /** Number of torrents that have leechers but no seeder. */
-  readonly unseededTorrents: number
-  /** Scans the next slice of the torrent table. The totals are updated when a full scan completes. */
-  scanNextSlice(): void
+  unseededTorrents: 0,
+  seeders: 0,
+  leechers: 0,
+  ipv4Peers: 0,
+  ipv6Peers: 0,
+  browsers: 0,
 }
 
-export function createPeerTotalsScanner(store: Store): PeerTotalsScanner {
+export type PeerTotalsScanner = ReturnType<typeof createPeerTotalsScanner>
+
+export function createPeerTotalsScanner(store: Store) {
   let at = 0
-  let seeders = 0
-  let leechers = 0
-  let unseeded = 0
-  const totals = {
-    seeders: 0,
-    leechers: 0,
-    unseededTorrents: 0,
-    scanNextSlice() {
+  let counts = { ...NO_COUNTS }
+  let lastCounts = NO_COUNTS
+  return {
+    /** Returns the counts of the last full scan. Without an access list, the table has newer ones for some. */
+    read(): typeof NO_COUNTS {
+      if (store.hasActiveAccessList) return lastCounts
+      return {
+        ...lastCounts,
+        torrents: store.torrentCount,
+        ipv4Peers: store.peers4.storedPeerOrTagCount,
+        ipv6Peers: store.peers6.storedPeerOrTagCount - store.webPeerCount,
+        browsers: store.webPeerCount,
+      }
+    },
+    scanNextSlice(): void {
       const top = store.control.torrentHighWater
       const end = Math.min(top, at + TORRENTS_PER_SCAN_SLICE)
       for (; at < end; at++) {
-        if (!store.torrentAt(at * TORRENT.wordCount).isInUse) continue
-        const seederCount = store.seederCountOf(at * TORRENT.wordCount)
-        const leecherCount = store.leecherCountOf(at * TORRENT.wordCount)
-        seeders += seederCount
-        leechers += leecherCount
-        if (seederCount === 0 && leecherCount > 0) unseeded++
+        const k = at * TORRENT.wordCount
+        if (!store.torrentAt(k).isInUse || isSwarmHidden(store, k)) continue
+        const seederCount = store.seederCountOf(k)
+        const leecherCount = store.leecherCountOf(k)
+        counts.torrents++
+        if (seederCount === 0 && leecherCount > 0) counts.unseededTorrents++
+        counts.seeders += seederCount
+        counts.leechers += leecherCount
+        counts.ipv4Peers += store.storedPeerCountOf(k, false)
+        counts.ipv6Peers += store.storedPeerCountOf(k, true)
+        counts.browsers += browserCountOf(store, k)
       }
       if (at < top) return
-      totals.seeders = seeders
-      totals.leechers = leechers
-      totals.unseededTorrents = unseeded
-      at = seeders = leechers = unseeded = 0
+      lastCounts = counts
+      counts = { ...NO_COUNTS }
+      at = 0
     },
   }
-  return totals
 }

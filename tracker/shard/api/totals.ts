@@ -28,16 +28,13 @@ export type SwarmTotals = Counts & { uncountedShards: number }
 export function serveSwarmTotals(
   store: Store,
   channels: Pick<ShardChannels, 'callJson' | 'handleJsonCalls'>,
-  scanned: Pick<Counts, 'seeders' | 'leechers'>,
+  scanner: { read(): Omit<Counts, 'peers'> & Record<'ipv4Peers' | 'ipv6Peers', number> },
 ): (nowMs: number) => Promise<SwarmTotals> {
   const routes = new ShardRoutes(store)
-  const readOwn = (): Counts => ({
-    torrents: store.torrentCount,
-    peers: store.peerCount,
-    browsers: store.webPeerCount,
-    seeders: scanned.seeders,
-    leechers: scanned.leechers,
-  })
+  const readOwn = (): Counts => {
+    const { torrents, ipv4Peers, ipv6Peers, browsers, seeders, leechers } = scanner.read()
+    return { torrents, peers: ipv4Peers + ipv6Peers + browsers, browsers, seeders, leechers }
+  }
   channels.handleJsonCalls(SERVICE, readOwn)
   let responses: Promise<Partial<SwarmTotals>>[] = []
   let expiresAtMs = 0
