@@ -215,6 +215,43 @@ test("resets a stream whose request times out and keeps serving the connection's
   session.close()
 })
 
+test('responds to the headers if the body cannot matter, and still limits the time for that body', async (t) => {
+  const { port, frontEnd } = await setUp(t)
+  const session = connectHttp2(`http://127.0.0.1:${port}`)
+  t.after(() => session.destroy())
+  const cases = [
+    ['/grpc.reflection.v1.ServerReflection/ServerReflectionInfo', 404],
+    ['/skep.tracker.v1.Tracker/Unknown', 404],
+    ['/skep.cluster.v1.Cluster/Unknown', 404],
+    ['/skep.cluster.v1.Cluster/RestoreSwarms', 404],
+    ['/announce.php/0123456789abcdef0123456789abcdef', 405],
+    ['/stats', 405],
+  ] as const
+  const closed: Promise<unknown>[] = []
+  for (const [path, status] of cases) {
+    const stream = session.request({ ':method': 'POST', ':path': path, 'content-type': 'application/grpc' })
+    closed.push(
+      new Promise((resolve) =>
+        stream
+          .on('error', () => {})
+          .resume()
+          .once('close', resolve),
+      ),
+    )
+    const [headers] = await once(stream, 'response', { signal: AbortSignal.timeout(5000) })
+    assert.equal(headers[':status'], status, path)
+    const http1 = connect(port, '127.0.0.1')
+    http1.write(`POST ${path} HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n`)
+    const [head] = await once(http1, 'data', { signal: AbortSignal.timeout(5000) })
+    assert.match(String(head), new RegExp(`^HTTP/1.1 ${status} .*connection: close`, 'is'), path)
+    http1.destroy()
+  }
+  checkTimeoutsAsIfElapsed(frontEnd, 11_000)
+  assert.equal(frontEnd.counters().streamsTimedOut, cases.length)
+  await Promise.all(closed)
+  assert.equal((await send(session, '/livez')).status, 200)
+})
+
 test('disconnects a client that does not read its response and releases the buffered bytes', async (t) => {
   const { port, frontEnd } = await setUp(t)
   // With a flow-control window of 0, the server can never send a response body.

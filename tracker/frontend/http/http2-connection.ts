@@ -11,7 +11,7 @@ import type { Socket } from 'node:net'
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
-import { type HttpResponse, MAX_RPC_BODY_BYTES, type RequestHead } from './request/messages.ts'
+import { type HttpResponse, headerValue, MAX_RPC_BODY_BYTES, type RequestHead } from './request/messages.ts'
 import { parseTarget } from './routes.ts'
 import {
   type AddressQuota,
@@ -41,12 +41,14 @@ const CLOSE_AFTER_GOAWAY_MS = 2000
 type Http2Headers = { readonly [name: string]: string | string[] | undefined }
 type Http2Exchange = {
   readonly stream: ServerHttp2Stream
-  readonly requestHeaders: Http2Headers
+  readonly head: RequestHead
   readonly openedAtMs: number
   body: Buffer<ArrayBuffer>
   /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
   respondedAtMs: number
   isRequestComplete: boolean
+  /** True once the request has all that its handler needs. The rest of its body is discarded. */
+  isScheduled: boolean
   /** True if the response body is sent in chunks as they are produced, as for WatchSwarms. */
   isStreamingResponse: boolean
   bufferedBytes: number
@@ -61,7 +63,7 @@ export class Http2Connection {
   readonly usesTls: boolean
   private readonly owner: ConnectionOwner
   private readonly openExchanges = new Set<Http2Exchange>()
-  /** Fully received requests that wait for work budget in a later event loop iteration, oldest first. */
+  /** Requests that wait for work budget in a later event loop iteration, oldest first. */
   private deferredExchanges: Http2Exchange[] = []
   private waitingForTimeSlice = false
   private hasSentAnyResponse = false
@@ -120,11 +122,12 @@ export class Http2Connection {
     this.lastActiveMs = now
     const exchange: Http2Exchange = {
       stream,
-      requestHeaders,
+      head: requestHeadOf(requestHeaders),
       openedAtMs: now,
       body: Buffer.alloc(0),
       respondedAtMs: 0,
       isRequestComplete: false,
+      isScheduled: false,
       isStreamingResponse: false,
       bufferedBytes: 0,
     }
@@ -136,17 +139,23 @@ export class Http2Connection {
     }
     this.openExchanges.add(exchange)
     stream.on('data', (chunk: Buffer<ArrayBuffer>) => {
-      // Keep one byte over the limit to detect an oversized body, and discard the rest.
-      if (exchange.body.length <= MAX_RPC_BODY_BYTES)
-        exchange.body = Buffer.concat([exchange.body, chunk]).subarray(0, MAX_RPC_BODY_BYTES + 1)
-      if (exchange.body.length > MAX_RPC_BODY_BYTES) this.onRequestComplete(exchange)
+      if (exchange.isScheduled) return
+      // Keep one byte over the limit to detect an oversized body.
+      exchange.body = Buffer.concat([exchange.body, chunk]).subarray(0, MAX_RPC_BODY_BYTES + 1)
+      if (exchange.body.length > MAX_RPC_BODY_BYTES) this.schedule(exchange)
     })
-    stream.once('end', () => this.onRequestComplete(exchange))
+    stream.once('end', () => {
+      exchange.isRequestComplete = true
+      this.schedule(exchange)
+    })
+    // A client that streams its request may wait for a response before it ends the body.
+    if (!stream.endAfterHeaders && !this.owner.router.needsBodyBeforeRouting(exchange.head))
+      this.schedule(exchange)
   }
 
-  private onRequestComplete(exchange: Http2Exchange): void {
-    if (exchange.isRequestComplete) return
-    exchange.isRequestComplete = true
+  private schedule(exchange: Http2Exchange): void {
+    if (exchange.isScheduled) return
+    exchange.isScheduled = true
     this.deferredExchanges.push(exchange)
     if (!this.waitingForTimeSlice) this.runTimeSlice()
   }
@@ -168,22 +177,13 @@ export class Http2Connection {
   }
 
   private serve(exchange: Http2Exchange): void {
-    const { stream, requestHeaders, body } = exchange
+    const { stream, head, body } = exchange
     this.hasSentAnyResponse = true
-    const target = headerText(requestHeaders[':path'])
+    const target = headerValue(head.headerFields, ':path')
     this.owner.workBudget.chargeWorkUnits(
       this.quota,
       workUnitsOf(target.length + body.length, 0) + SLOW_PATH_REQUEST_WORK_UNITS,
     )
-    const { path, query } = parseTarget(target)
-    const head: RequestHead = {
-      httpVersion: '2.0',
-      method: headerText(requestHeaders[':method']),
-      path,
-      query,
-      host: headerText(requestHeaders[':authority'] ?? requestHeaders.host),
-      headerFields: Object.entries(requestHeaders).map(([name, value]) => [name, headerText(value)]),
-    }
     const aborter = new AbortController()
     stream.once('close', () => aborter.abort())
     void this.owner.router
@@ -248,15 +248,13 @@ export class Http2Connection {
     { status, headers, trailer = null }: HttpResponse,
     body: Uint8Array,
   ): void {
-    const { stream, requestHeaders } = exchange
+    const { stream, head } = exchange
     if (!this.isOpen(exchange)) return
     this.lastActiveMs = monotonicMs()
     exchange.respondedAtMs = this.lastActiveMs
     if (!this.countBufferedBytesOrClose(exchange, body.length)) return
-    // Discard any request body that is still arriving.
-    stream.resume()
     if (trailer !== null) stream.once('wantTrailers', () => stream.sendTrailers(Object.fromEntries(trailer)))
-    const bodiless = requestHeaders[':method'] === 'HEAD' || (body.length === 0 && trailer === null)
+    const bodiless = head.method === 'HEAD' || (body.length === 0 && trailer === null)
     stream.respond(
       { ':status': status, ...headers },
       { endStream: bodiless, waitForTrailers: trailer !== null && !bodiless },
@@ -280,15 +278,14 @@ export class Http2Connection {
         socket.destroy()
     }
     for (const exchange of this.openExchanges) {
-      if (exchange.respondedAtMs !== 0) {
-        if (nowMs - exchange.respondedAtMs < UNREAD_RESPONSE_TIMEOUT_MS) continue
+      if (exchange.respondedAtMs !== 0 && nowMs - exchange.respondedAtMs >= UNREAD_RESPONSE_TIMEOUT_MS) {
         owner.httpCounters.sessionsTimedOut++
         socket.destroy()
         return
       }
       // A canceled stream emits no `close` event if the client is gone before the cancellation is sent.
       if (exchange.stream.closed) {
-        this.endExchange(exchange)
+        if (exchange.respondedAtMs === 0) this.endExchange(exchange)
         continue
       }
       if (exchange.isRequestComplete || nowMs - exchange.openedAtMs < REQUEST_ARRIVAL_TIMEOUT_MS) continue
@@ -313,6 +310,18 @@ export class Http2Connection {
 
   close(): void {
     this.socket.destroy()
+  }
+}
+
+function requestHeadOf(headers: Http2Headers): RequestHead {
+  const { path, query } = parseTarget(headerText(headers[':path']))
+  return {
+    httpVersion: '2.0',
+    method: headerText(headers[':method']),
+    path,
+    query,
+    host: headerText(headers[':authority'] ?? headers.host),
+    headerFields: Object.entries(headers).map(([name, value]) => [name, headerText(value)]),
   }
 }
 

@@ -25,6 +25,8 @@ import { type ConnectionSource, type EventLoopWorkBudget, PAGE_RENDER_WORK_UNITS
 /** HTTP Strict Transport Security (RFC 6797) for 180 days. */
 const HSTS = { 'Strict-Transport-Security': 'max-age=15552000' }
 const ANY_ORIGIN = { 'Access-Control-Allow-Origin': '*' }
+/** The path of a method of any gRPC service: `/package.Service/Method`. */
+const RPC_PATH = /^\/\w+(\.\w+)+\//
 
 export type HttpRequest = {
   readonly head: RequestHead
@@ -109,14 +111,14 @@ export class Router {
   async route(request: HttpRequest): Promise<HttpResponse> {
     const { rpc, httpCounters, tlsMode } = this.owner
     const { head, source } = request
-    const isRpc = rpc.handlesPath(head.path)
+    const { method, path, query } = head
+    const route = matchTrackerRoute(path)
+    const isRpc = rpc.handlesPath(path) || (method === 'POST' && route === null && RPC_PATH.test(path))
     // RPCs over loopback need no TLS, because they do not cross a network.
     if (tlsMode === 'required' && !source.usesTls && !(isRpc && isLoopback(source))) {
       httpCounters.refusedPlain++
       return { ...pageResponse(redirectToTls(head)), closeConnection: true }
     }
-    const { method, path, query } = head
-    const route = matchTrackerRoute(path)
     const forwardedFor = headerValue(head.headerFields, 'x-forwarded-for')
     const client = this.owner.clientOf(
       source.client,
@@ -165,6 +167,9 @@ export class Router {
       (client !== source.client &&
         headerFields.some(([name, value]) => name === 'x-forwarded-proto' && value === 'https'))
     httpCounters.calls++
+    // gRPC clients read this status as UNIMPLEMENTED, for example when they ask for server reflection.
+    if (!rpc.handlesPath(path))
+      return toHttpResponse(connectErrorResponse(404, 'unimplemented', `unknown method ${path} on this port`))
     try {
       return toHttpResponse(
         await rpc.handle({ httpVersion, method, path, headerFields, body, client, usesTls, signal }),

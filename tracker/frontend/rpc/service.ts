@@ -16,6 +16,7 @@ import {
 import type { UniversalHandler } from '@connectrpc/connect/protocol'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { Tracker } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { ISSUE_SIGN_IN_CODES_PATH, REDEEM_SIGN_IN_CODE_PATH } from '@skep/wire/tracker/sign-in.ts'
 import {
   type CallResponse,
   connectErrorResponse,
@@ -28,6 +29,14 @@ import { compileValidator, formatViolation } from './validation.ts'
 export const TRACKER_RPC_PREFIX = `/${Tracker.typeName}/`
 /** Path prefix of the control API's RPCs, which are forwarded to it. */
 export const CLUSTER_RPC_PREFIX = `/${Cluster.typeName}/`
+/** The methods of the HTTP port. It reads a request whole, so none of them takes a stream. */
+export const RPC_PATHS: ReadonlySet<string> = new Set([
+  ...[...Tracker.methods, ...Cluster.methods]
+    .filter(({ methodKind }) => methodKind === 'unary' || methodKind === 'server_streaming')
+    .map(({ parent, name }) => `/${parent.typeName}/${name}`),
+  ISSUE_SIGN_IN_CODES_PATH,
+  REDEEM_SIGN_IN_CODE_PATH,
+])
 
 export class RpcDispatcher {
   private readonly handlersByPath = new Map<string, UniversalHandler>()
@@ -44,8 +53,7 @@ export class RpcDispatcher {
 
   async handle(request: RpcRequest, context: ContextValues = createContextValues()): Promise<CallResponse> {
     const { httpVersion, method, path, headerFields, body, signal } = request
-    const handler = this.handlersByPath.get(path)
-    if (handler === undefined) return connectErrorResponse(404, 'unimplemented', `unknown method ${path}`)
+    const handler = this.handlersByPath.get(path)!
     const header = new Headers()
     try {
       for (const [name, value] of headerFields) if (!name.startsWith(':')) header.append(name, value)

@@ -35,7 +35,7 @@ import { type RpcAnnounce, RpcAnnounceScrapeCodec, type RpcCredential } from './
 import type { NamedPeers } from './peer-names.ts'
 import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
 import { type ProposePublication, Publisher } from './publisher.ts'
-import { CLUSTER_RPC_PREFIX, RpcDispatcher, TRACKER_RPC_PREFIX } from './service.ts'
+import { CLUSTER_RPC_PREFIX, RPC_PATHS, RpcDispatcher, TRACKER_RPC_PREFIX } from './service.ts'
 
 const CLIENT_ADDRESS_CONTEXT_KEY = createContextKey<ClientAddress | null>(null)
 const PERMISSION_CONTEXT_KEY = createContextKey<RpcPermission>('anonymous')
@@ -143,7 +143,7 @@ class TrackerService implements RpcHandler {
   }
 
   handlesPath(path: string): boolean {
-    return path.startsWith(TRACKER_RPC_PREFIX) || path.startsWith(CLUSTER_RPC_PREFIX)
+    return RPC_PATHS.has(path)
   }
 
   async handle(request: RpcRequest): Promise<CallResponse> {
