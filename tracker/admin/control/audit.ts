@@ -1,8 +1,7 @@
 // Audit log for the control API: who changed what, when and from where. Each audited call adds a line to the
-// event log and to standard output. Only requests are logged, without the passkeys of an import. All other
-// secrets appear only in responses.
+// event log and to standard output. Only requests are logged, without their secrets.
 
-import type { DescMessage, DescMethod, Message } from '@bufbuild/protobuf'
+import { create, type DescMessage, type DescMethod, type Message } from '@bufbuild/protobuf'
 import { isReflectMessage, reflect } from '@bufbuild/protobuf/reflect'
 import {
   Code,
@@ -10,6 +9,7 @@ import {
   createContextKey,
   type HandlerContext,
   type Interceptor,
+  type StreamResponse,
 } from '@connectrpc/connect'
 import { methodRuleOf } from '@skep/wire/tracker/control-methods.ts'
 import { type Caller, permissionErrorOf } from '../auth/roles.ts'
@@ -40,9 +40,10 @@ export const CALLER_CONTEXT_KEY = createContextKey<CallerWithAddress>({
 /** Context key for the response's metadata, which an interceptor must return if it responds by itself. */
 export const RESPONSE_METADATA_KEY = createContextKey<{ header: Headers; trailer: Headers } | null>(null)
 
-/** Maximum number of characters in the summary of a request in the audit log. */
-const MAX_REQUEST_SUMMARY_LENGTH = 300
-const MAX_LOGGED_LIST_ITEMS = 3
+/** A longer text or list is shortened, so that it leaves room for the other fields. */
+const MAX_VALUE_LENGTH = 128
+/** The passkeys of an import, and the content of a backup. */
+const UNLOGGED_FIELDS = ['passkey', 'chunk', 'credentials']
 
 export type AuditSink = (audited: AuditRecord) => void
 
@@ -63,32 +64,34 @@ export function createPermissionCheck(audit: AuditSink) {
   }
 }
 
-/** Returns an interceptor that records each audited call when it completes. */
+/**
+ * Returns an interceptor that records each audited call when it completes. The first message of a streamed
+ * request has the arguments, and that of a streamed response shows that the call was accepted.
+ */
 export function createAuditInterceptor(audit: AuditSink): Interceptor {
-  return (next) => (request) =>
-    runAudited(
-      audit,
-      request.contextValues.get(CALLER_CONTEXT_KEY),
-      request.method,
-      request.stream ? null : request.message,
-      () => next(request),
-    )
+  return (next) => async (request) => {
+    const { method, contextValues } = request
+    const from = contextValues.get(CALLER_CONTEXT_KEY)
+    if (!request.stream) return await runAudited(audit, from, method, request.message, () => next(request))
+    if (methodRuleOf(method)?.isAudited !== true) return await next(request)
+    const [first = create(method.input), message] = await peek(request.message)
+    return await runAudited(audit, from, method, first, async () => {
+      const response = (await next({ ...request, message })) as StreamResponse
+      return { ...response, message: (await peek(response.message))[1] }
+    })
+  }
 }
 
-/**
- * Runs a call, and records it if its method is audited and it is no dry run. `message` is null for a stream.
- */
+/** Runs a call, and records it if its method is audited and it is no dry run. */
 export async function runAudited<T>(
   audit: AuditSink,
   { caller, address }: CallerWithAddress,
   method: DescMethod,
-  message: Message | null,
+  message: Message,
   run: () => Promise<T>,
 ): Promise<T> {
-  if (methodRuleOf(method)?.isAudited !== true || (message as { dryRun?: boolean } | null)?.dryRun)
-    return await run()
-  const fields = message === null ? '' : formatPopulatedFields(method.input, message)
-  const summary = `${method.name}${fields}`.slice(0, MAX_REQUEST_SUMMARY_LENGTH)
+  if (methodRuleOf(method)?.isAudited !== true || (message as { dryRun?: boolean }).dryRun) return await run()
+  const summary = `${method.name}${formatPopulatedFields(method.input, message)}`
   const record = (outcome: string): void =>
     audit({ caller: caller.name, role: caller.role, from: address, request: summary, outcome })
   try {
@@ -103,6 +106,20 @@ export async function runAudited<T>(
   }
 }
 
+/** Waits for the first item. Returns it, or undefined if there is none, and an iterable of all items. */
+async function peek<T>(items: AsyncIterable<T>): Promise<[T | undefined, AsyncIterable<T>]> {
+  const iterator = items[Symbol.asyncIterator]()
+  const first = await iterator.next()
+  async function* all() {
+    try {
+      for (let item = first; !item.done; item = await iterator.next()) yield item.value
+    } finally {
+      await iterator.return?.()
+    }
+  }
+  return [first.value, all()]
+}
+
 function snakeCaseErrorCode(error: unknown): string {
   return Code[ConnectError.from(error).code].replaceAll(/(?<=[a-z])[A-Z]/g, '_$&').toLowerCase()
 }
@@ -111,7 +128,7 @@ function snakeCaseErrorCode(error: unknown): string {
 function formatPopulatedFields(schema: DescMessage, message: Message): string {
   const reflected = reflect(schema, message)
   return schema.fields
-    .filter((field) => reflected.isSet(field) && field.name !== 'passkey')
+    .filter((field) => reflected.isSet(field) && !UNLOGGED_FIELDS.includes(field.name))
     .map((field) => {
       const value = reflected.get(field)
       const formatValue = (item: unknown): string =>
@@ -120,17 +137,18 @@ function formatPopulatedFields(schema: DescMessage, message: Message): string {
           : (field.enum.value[item as number]?.localName.toLowerCase() ?? String(item))
       if (field.fieldKind !== 'list') return ` ${field.name}=${formatValue(value)}`
       const all = [...(value as Iterable<unknown>)]
-      const more = all.length > MAX_LOGGED_LIST_ITEMS ? ` and ${all.length - MAX_LOGGED_LIST_ITEMS} more` : ''
-      return ` ${field.name}=${all.slice(0, MAX_LOGGED_LIST_ITEMS).map(formatValue).join(',')}${more}`
+      const shown = all.slice(0, MAX_VALUE_LENGTH / 2).map(formatValue)
+      while (shown.length > 1 && shown.join().length > MAX_VALUE_LENGTH) shown.pop()
+      const more = all.length > shown.length ? ` and ${all.length - shown.length} more` : ''
+      return ` ${field.name}=${shown.join()}${more}`
     })
     .join('')
 }
 
 /** Formats bytes as hexadecimal, and quotes text that could be mistaken for another field or line. */
 function formatFieldValue(value: unknown): string {
-  if (value instanceof Uint8Array) return value.toHex()
-  const text = isReflectMessage(value)
-    ? formatPopulatedFields(value.desc, value.message).trim()
-    : String(value)
+  if (isReflectMessage(value)) return JSON.stringify(formatPopulatedFields(value.desc, value.message).trim())
+  const whole = value instanceof Uint8Array ? value.toHex() : String(value)
+  const text = whole.length > MAX_VALUE_LENGTH ? `${whole.slice(0, MAX_VALUE_LENGTH)}...` : whole
   return /^[\w.:/+-]*$/.test(text) ? text : JSON.stringify(text)
 }

@@ -153,6 +153,7 @@ test('changes are audited with caller, address, request and outcome, but without
   const { text: passkey } = await ada.addPasskey({ name: 'b "c"=d' })
   await assert.rejects(ada.revokePasskey({ name: 'eve' }))
   await assert.rejects(ada.stop({}))
+  await assert.rejects(Array.fromAsync(ada.saveSnapshot({ includeCredentials: true })))
   const hash = '07'.repeat(20)
   const [from, byAda] = ['127.0.0.1', { caller: 'ada', role: 'operator' }]
   const summary = `ChangeAccess list=deny operation=add entries=${hash},${hash},${hash} and 6 more`
@@ -163,6 +164,7 @@ test('changes are audited with caller, address, request and outcome, but without
     { ...byAda, from, request: 'AddPasskey name="b \\"c\\"=d"', outcome: 'done' },
     { ...byAda, from, request: 'RevokePasskey name=eve', outcome: 'not_found' },
     { ...byAda, from, request: 'Stop', outcome: 'permission_denied' },
+    { ...byAda, from, request: 'SaveSnapshot include_credentials=true', outcome: 'permission_denied' },
   ])
   assert.ok([text, passkey].every((secret) => !JSON.stringify(audits).includes(secret)))
 })
