@@ -37,10 +37,67 @@ export const FOLLOWER_CHANGES: DeploymentCases = {
       'the audit record',
       WAIT_MS,
       async () =>
-        (await d.succeeds('events', d.firstReplica)).match(/OPERATOR from 127.0.0.1: RevokePasskey/g) ??
-        false,
+        (await d.succeeds('events', d.firstReplica)).match(
+          /OPERATOR from 127.0.0.1 at \S+: RevokePasskey/g,
+        ) ?? false,
     )
     assert.equal(records.length, 1)
+  },
+
+  async 'a follower that is behind accepts a new token or asks for a retry, and rejects a wrong one'(d) {
+    const [follower, leader] = [d.lastShard.all[0]!, d.lastShard.all.at(-1)!]
+    const post = (port: number, method: string, token: string, body = {}) =>
+      fetch(`http://127.0.0.1:${port}/skep.${method}`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) },
+        body: JSON.stringify(body),
+      })
+    const verdictOf = (call: () => Promise<Response>) =>
+      until('a verdict', WAIT_MS, async () => {
+        const { status } = await call()
+        return status !== 503 && status
+      })
+    const verdictsOf = (token: string) =>
+      [
+        () => post(follower.controlPort, 'cluster.v1.Cluster/Status', token),
+        () => post(follower.httpPort, 'cluster.v1.Cluster/Status', token),
+        () => post(follower.httpPort, 'tracker.v1.Tracker/ListSwarms', token),
+      ].map(verdictOf)
+    await follower.control('InjectFault', { own: 'OWN_FAULT_SLOW_DISK', delayMs: 800, durationMs: WAIT_MS })
+    const { text } = await leader.control<{ text: string }>('AddToken', {
+      name: 'new',
+      role: 'TOKEN_ROLE_READER',
+    })
+    const signIn = async () => {
+      const issued = await post(leader.httpPort, 'cluster.v1.Cluster/IssueSignInCodes', text, {
+        replicas: [follower.name],
+      })
+      const code = ((await issued.json()) as { codes: Record<string, string> }).codes[follower.name]
+      return await verdictOf(() =>
+        post(follower.httpPort, 'cluster.v1.Cluster/RedeemSignInCode', '', { code }),
+      )
+    }
+    const verdicts = await Promise.all([...verdictsOf(text), signIn()])
+    await follower.control('InjectFault', { own: 'OWN_FAULT_SLOW_DISK', delayMs: 1, durationMs: 0 })
+    assert.deepEqual(verdicts, [200, 200, 200, 200])
+    assert.deepEqual(await Promise.all(verdictsOf('skep_wrong')), [401, 401, 401])
+  },
+
+  async 'a follower that is behind forwards no change with a revoked token'(d) {
+    const follower = d.lastShard.all[0]!
+    const { text } = await follower.control<{ text: string }>('AddToken', {
+      name: 'old',
+      role: 'TOKEN_ROLE_ADMIN',
+    })
+    await follower.control('InjectFault', { own: 'OWN_FAULT_SLOW_DISK', delayMs: 800, durationMs: WAIT_MS })
+    await d.lastShard.all.at(-1)!.control('RevokeToken', { name: 'old' })
+    const request = { name: 'heir', role: 'TOKEN_ROLE_ADMIN' }
+    await assert.rejects(callControl(`127.0.0.1:${follower.controlPort}`, text, 'AddToken', request))
+    await follower.control('InjectFault', { own: 'OWN_FAULT_SLOW_DISK', delayMs: 1, durationMs: 0 })
+    assert.doesNotMatch(JSON.stringify(await d.lastShard.all.at(-1)!.control('ListTokens', {})), /heir/)
+    await until('the record of the fault', WAIT_MS, async () =>
+      (await d.succeeds('events')).includes(`at ${follower.name}: InjectFault`),
+    )
   },
 
   async 'a follower also forwards gRPC and gRPC-Web'(d) {

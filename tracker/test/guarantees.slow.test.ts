@@ -110,7 +110,7 @@ const GUARANTEES = {
 
 testOnOneAndThreeShards(
   'the guarantees',
-  { replicas: 3, flags: ['--trusted-proxies=127.0.0.1'] },
+  { replicas: 3, flags: ['--trusted-proxies=127.0.0.1', '--allow-faults'] },
   { ...FOLLOWER_CHANGES, ...GUARANTEES },
 )
 

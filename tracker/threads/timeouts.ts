@@ -6,6 +6,11 @@ export const MAX_MISSED_KEEPALIVES = 2
 const ELECTION_ALLOWANCE_MS = 1500
 const MAX_REQUEST_TIMEOUT_MS = 60_000
 
+/** Returns the election timeout, which no lease outlasts. */
+export function electionTimeoutMsOf({ keepaliveMs }: { readonly keepaliveMs: number }): number {
+  return keepaliveMs * MAX_MISSED_KEEPALIVES
+}
+
 /**
  * Returns how long a request waits for a leader or for its change to commit. A request that waited longer in
  * a buffer is dropped.

@@ -12,7 +12,7 @@ export const INVALID_TOKEN_BURST = 20
  * An address may send one more invalid token after each such interval. Each attempt beyond the limit adds
  * this much to Retry-After.
  */
-const ATTEMPT_REFILL_INTERVAL_MS = 6000
+export const ATTEMPT_REFILL_INTERVAL_MS = 6000
 /** Maximum Retry-After time for an address that keeps sending invalid tokens. */
 const MAX_RETRY_AFTER_MS = 3_600_000
 /** The response to a rate-limited invalid token is delayed by this fraction of its Retry-After time. */

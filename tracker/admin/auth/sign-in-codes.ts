@@ -16,7 +16,7 @@ type CodeContent = { readonly token: string; readonly expiresAtMs: number }
 
 export class SignInCodes {
   private readonly networkKeys: { readonly keys: readonly string[] }
-  private readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
+  private readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'canJudge'>
   private readonly redeemedNoncesByTokenName = new Map<string, string[]>()
 
   /** The first of the network keys is the active one. */
@@ -35,13 +35,18 @@ export class SignInCodes {
     return Buffer.concat([nonce, ...encrypted, cipher.getAuthTag()]).toString('base64url')
   }
 
+  /** Waits until `redeem` can judge the code's token (see `TokenAuthenticator.canJudge`). */
+  canJudge(code: string, replica: string, address: string): Promise<boolean> {
+    return this.tokens.canJudge(this.contentOf(Buffer.from(code, 'base64url'), replica)?.token ?? '', address)
+  }
+
   /**
    * Returns the token of a code. Returns null if the code is not for `replica`, has expired or was already
    * redeemed, or if its token is no longer valid.
    */
   redeem(code: string, replica: string, nowMs: number): string | null {
     const bytes = Buffer.from(code, 'base64url')
-    const [content] = this.networkKeys.keys.flatMap((key) => decrypt(bytes, key, replica) ?? [])
+    const content = this.contentOf(bytes, replica)
     if (content === undefined || content.expiresAtMs <= nowMs) return null
     const name = this.tokens.authenticate(content.token)?.caller.name
     if (name === undefined) return null
@@ -50,6 +55,10 @@ export class SignInCodes {
     if (redeemed.includes(nonce)) return null
     this.redeemedNoncesByTokenName.set(name, [...redeemed, nonce].slice(-MAX_REDEEMED_CODES_PER_TOKEN))
     return content.token
+  }
+
+  private contentOf(code: Buffer, replica: string): CodeContent | undefined {
+    return this.networkKeys.keys.flatMap((key) => decrypt(code, key, replica) ?? [])[0]
   }
 }
 

@@ -3,7 +3,13 @@
 // rejected.
 
 import { createHash, timingSafeEqual } from 'node:crypto'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { ipNetworkKeyOf } from '@skep/runtime/limits/handshake-limits.ts'
+import { dropOldestBeyond } from '@skep/wire/objects.ts'
+import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import type { Role } from '@skep/wire/tracker/control-methods.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { ATTEMPT_REFILL_INTERVAL_MS, INVALID_TOKEN_BURST } from './invalid-tokens.ts'
 import type { Caller } from './roles.ts'
 
 /** The stored attributes of an issued token. */
@@ -16,6 +22,19 @@ export type StoredToken = {
 
 /** A valid token that a client presented: its caller and its hash. */
 export type VerifiedToken = { readonly caller: Caller; readonly tokenDigest: Uint8Array }
+
+/**
+ * The lease under which a replica reads the issued tokens. It lasts for at most `maxDurationMs` from a time
+ * at which the replica had all of them.
+ */
+export type TokenLease = {
+  readonly isValidAt: (monotonicMs: number) => boolean
+  readonly maxDurationMs: number
+}
+export const NO_LEASE: TokenLease = { isValidAt: () => false, maxDurationMs: 0 }
+const ENDLESS_LEASE: TokenLease = { isValidAt: () => true, maxDurationMs: 0 }
+const LEASE_POLL_INTERVAL_MS = 50
+const MAX_REMEMBERED_UNKNOWN_TOKENS = 1024
 
 /** Reserved name of the tokens derived from the network key. */
 export const ROOT_TOKEN_NAME = 'root'
@@ -34,7 +53,14 @@ export function includesDigest(digest: Uint8Array, digests: readonly Uint8Array[
 
 export class TokenAuthenticator {
   private rootTokenDigests: readonly Uint8Array[] = []
-  private findStoredToken: ((digest: Uint8Array) => StoredToken | null) | null = null
+  private findStoredToken: (digest: Uint8Array) => StoredToken | null = () => null
+  private lease = NO_LEASE
+  /** When each unknown token was first presented, by its hash. */
+  private readonly firstSeenAtMs = new Map<string, number>()
+  private readonly unknownTokensByNetwork = new KeyedRateLimiter<string>({
+    burst: INVALID_TOKEN_BURST,
+    refillMs: ATTEMPT_REFILL_INTERVAL_MS,
+  })
   private readonly nowMs: () => number
 
   /** `nowMs` returns the Unix time used for expiry. */
@@ -48,8 +74,9 @@ export class TokenAuthenticator {
   }
 
   /** Sets the lookup for issued tokens, which is available once the replica has joined a cluster. */
-  setStoredTokenLookup(find: (digest: Uint8Array) => StoredToken | null): void {
+  setStoredTokenLookup(find: (digest: Uint8Array) => StoredToken | null, lease = ENDLESS_LEASE): void {
     this.findStoredToken = find
+    this.lease = lease
   }
 
   /** Authenticates a token. Returns null if it is not valid. */
@@ -59,9 +86,25 @@ export class TokenAuthenticator {
     return caller === null ? null : { caller, tokenDigest }
   }
 
-  /** True if `token` looks like an issued token, and the replica has not read those yet. */
-  cannotCheckYet(token: string): boolean {
-    return this.findStoredToken === null && token.startsWith(TOKEN_PREFIX)
+  /**
+   * Waits until `authenticate` can judge a token, which may be newer than this replica's state. Resolves with
+   * false if the replica has no lease, so that the caller must retry. The wait sends nothing to the leader,
+   * and ends within one lease. An address that presents too many unknown tokens gets no wait for further ones.
+   */
+  async canJudge(token: string, address: string): Promise<boolean> {
+    if (!token.startsWith(TOKEN_PREFIX) || this.authenticate(token) !== null) return true
+    const key = tokenDigestOf(token).toHex()
+    if (!this.firstSeenAtMs.has(key)) {
+      if (!this.unknownTokensByNetwork.tryTake(ipNetworkKeyOf(address), monotonicMs())) return true
+      dropOldestBeyond(this.firstSeenAtMs.set(key, monotonicMs()), MAX_REMEMBERED_UNKNOWN_TOKENS)
+    }
+    const sinceMs = this.firstSeenAtMs.get(key)!
+    // A lease that lasts this long has begun after the token was presented, and thus after it was issued.
+    while (!this.lease.isValidAt(sinceMs + this.lease.maxDurationMs) && this.authenticate(token) === null) {
+      if (!this.lease.isValidAt(monotonicMs())) return false
+      await sleep(LEASE_POLL_INTERVAL_MS)
+    }
+    return true
   }
 
   /** True if a previously presented token is still valid with the same role. */
@@ -70,7 +113,7 @@ export class TokenAuthenticator {
   }
 
   private findCaller(digest: Uint8Array): Caller | null {
-    const stored = this.findStoredToken?.(digest) ?? null
+    const stored = this.findStoredToken(digest)
     if (includesDigest(digest, this.rootTokenDigests)) return { name: ROOT_TOKEN_NAME, role: 'admin' }
     if (stored === null || (stored.expirySeconds !== 0 && stored.expirySeconds * 1000 <= this.nowMs()))
       return null

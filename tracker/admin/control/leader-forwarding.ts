@@ -14,11 +14,14 @@ import * as v from 'valibot'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import type { Channel, ChannelTarget, ShardChannels } from '../../shard/transport/channels.ts'
 import { rpcErrorSchema } from '../../shard/transport/protobuf.ts'
+import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { toWords } from '../../swarm/records/record.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import type { Caller } from '../auth/roles.ts'
+import { ROOT_TOKEN_NAME } from '../auth/tokens.ts'
 import {
   type AuditSink,
   CALLER_CONTEXT_KEY,
@@ -166,7 +169,7 @@ export class LeaderForwarder {
   }
 
   private async execute(bytes: Uint8Array, target: ChannelTarget, deadlineMs: number) {
-    const { handlers, audit, replica } = this.options
+    const { handlers, audit, replica, store } = this.options
     // After a freeze, the caller may have moved on.
     if (monotonicMs() > deadlineMs)
       throw new ConnectError(
@@ -178,12 +181,27 @@ export class LeaderForwarder {
     const message = fromBinary(method.input, Uint8Array.fromBase64(request))
     const handle = handlers[name] as (request: Message) => Promise<Message>
     // A call from another shard arrives at any replica, so it may need a second hop.
+    const forwarded = typeof target === 'number' ? await this.forward(method, message, from, target) : null
+    if (forwarded === null) assertTokenExists(store, from.caller)
     const response =
-      (typeof target === 'number' ? await this.forward(method, message, from, target) : null) ??
+      forwarded ??
       create(method.output, await runAudited(audit, from, method, message, () => handle(message)))
     const { appliedIndex } = await replica.status()
     return { response: toBinary(method.output, response).toBase64(), appliedIndex }
   }
+}
+
+/**
+ * A replica that is behind still accepts a revoked token, so shard 0 checks the caller again. The error asks
+ * for a retry, because only the receiving replica has the token itself.
+ */
+function assertTokenExists(store: Store, { name, role }: Caller): void {
+  if (name === ROOT_TOKEN_NAME || new ShardRoutes(store).localShard !== CONFIG_SHARD) return
+  if (findCredentialByName(store, 'token', name)?.role !== role)
+    throw new ConnectError(
+      `the leader has no token named ${name} and changed nothing; it was probably revoked`,
+      Code.Unavailable,
+    )
 }
 
 /** Returns the shard whose leader serves a call. */

@@ -7,8 +7,9 @@ import { connect as connectHttp2 } from 'node:http2'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { monotonicMs } from '../../threads/state.ts'
 import { INVALID_TOKEN_BURST } from '../auth/invalid-tokens.ts'
-import { TokenAuthenticator } from '../auth/tokens.ts'
+import { type StoredToken, TokenAuthenticator } from '../auth/tokens.ts'
 import { clusterClient } from '../client/client.ts'
 import { clusterServiceRoutes } from './cluster.ts'
 import { ALWAYS_RUNNING_REPLICA_STUBS } from './fixtures/fixture.ts'
@@ -130,11 +131,45 @@ test('a starting replica does not call an issued token invalid before it has rea
   const { port, tokens, server } = await startControlApi(t)
   const { status, text } = await postStatusRequest(port, 'skep_issued')
   assert.equal(status, 503)
-  assert.match(text, /has not read the cluster's tokens yet/)
+  assert.match(text, /has not read the cluster's latest tokens yet/)
   assert.equal(server.counters.wrongTokens, 0)
   assert.equal((await postStatusRequest(port, 'of-another-network-key')).status, 401)
   tokens.setStoredTokenLookup(() => null)
   assert.equal((await postStatusRequest(port, 'skep_issued')).status, 401)
+})
+
+test('a replica without a lease counts no retry of a token, but counts guesses', async (t) => {
+  const { port, server } = await startControlApi(t)
+  const statusOf = async (token: string) => (await postStatusRequest(port, token)).status
+  for (let i = 0; i < 2 * INVALID_TOKEN_BURST; i++) assert.equal(await statusOf('skep_new'), 503)
+  assert.equal(server.counters.wrongTokens, 0)
+  const statuses = new Set<unknown>()
+  for (let i = 0; i < 4 * INVALID_TOKEN_BURST && !statuses.has(429); i++)
+    statuses.add(await statusOf(`skep_${i}`))
+  assert.deepEqual([...statuses], [503, 401, 429])
+  assert.equal(await statusOf('skep_new'), 503)
+})
+
+test('a replica with a lease rejects an unknown token only when a later lease still lacks it', async (t) => {
+  const { port, tokens, server } = await startControlApi(t)
+  const maxDurationMs = 60_000
+  for (const [token, status] of [
+    ['skep_new', 200],
+    ['skep_wrong', 401],
+  ] as const) {
+    let untilMs = monotonicMs() + maxDurationMs
+    let [polls, stored] = [0, null as StoredToken | null]
+    const isValidAt = (atMs: number): boolean => {
+      if (++polls === 4) {
+        untilMs = monotonicMs() + maxDurationMs
+        if (status === 200) stored = { name: 'ada', role: 'reader', expirySeconds: 0 }
+      }
+      return atMs < untilMs
+    }
+    tokens.setStoredTokenLookup(() => stored, { isValidAt, maxDurationMs })
+    assert.equal((await postStatusRequest(port, token)).status, status)
+  }
+  assert.equal(server.counters.wrongTokens, 1)
 })
 
 test('a large request with an invalid token gets a response, not a connection reset', async (t) => {

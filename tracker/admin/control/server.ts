@@ -23,6 +23,7 @@ import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts
 import { mapValues } from '@skep/wire/objects.ts'
 import { methodRuleOf } from '@skep/wire/tracker/control-methods.ts'
 import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import { TOKENS_OUTDATED_MESSAGE } from '../../frontend/rpc/permissions.ts'
 import { openFileShares } from '../../threads/open-files.ts'
 import { StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
@@ -73,7 +74,7 @@ export type ControlServerOptions = {
    * Validates bearer tokens. It is called for every request, because tokens can be revoked and keys rotated
    * at runtime.
    */
-  readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'cannotCheckYet' | 'isStillValid'>
+  readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'canJudge' | 'isStillValid'>
   /** Called with each audit record. */
   readonly onAuditRecord: (audited: AuditRecord) => void
   /** Allowed host names, in addition to the machine's own and those of the certificate. */
@@ -173,12 +174,13 @@ export class ControlServer {
   private readonly handshakes = new HandshakePacer(
     Math.min(MAX_WAITING_HANDSHAKES, WAITING_HANDSHAKES_PER_FILE * openFileShares().reserved),
   )
-  private readonly http1Server = createHttp1((request, response) =>
-    this.onRequest(this.connections.get(request.socket), request, response),
+  private readonly http1Server = createHttp1(
+    (request, response) => void this.onRequest(this.connections.get(request.socket), request, response),
   )
   private readonly http2Server = createHttp2(
     { settings: { maxConcurrentStreams: 64 } },
-    (request, response) => this.onRequest(this.connections.get(request.stream.session!), request, response),
+    (request, response) =>
+      void this.onRequest(this.connections.get(request.stream.session!), request, response),
   )
   private readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
   private readonly tokenRecheckTimer = new PeriodicClientSweeper(TOKEN_RECHECK_INTERVAL_MS, () => {
@@ -297,13 +299,20 @@ export class ControlServer {
   }
 
   /** Handles a request once its headers have arrived. */
-  private onRequest(connection: Connection | undefined, request: Request, response: Response): void {
+  private async onRequest(
+    connection: Connection | undefined,
+    request: Request,
+    response: Response,
+  ): Promise<void> {
     if (connection === undefined) {
       request.destroy()
       return
     }
+    const token = parseBearerToken(request.headers.authorization) ?? ''
+    const canJudgeToken = await this.options.tokens.canJudge(token, connection.address)
+    if (connection.socket.destroyed || request.socket.destroyed) return
     const direct =
-      this.authenticateRequest(connection, request) ??
+      this.authenticateRequest(connection, request, canJudgeToken) ??
       this.errorIfExpired(request) ??
       this.reserveBackup(request, response)
     if (direct !== null) {
@@ -326,7 +335,11 @@ export class ControlServer {
   }
 
   /** Authenticates a request. Returns an error or /health response, or null if the request may proceed. */
-  private authenticateRequest(connection: Connection, request: Request): NonRpcResponse | null {
+  private authenticateRequest(
+    connection: Connection,
+    request: Request,
+    canJudgeToken: boolean,
+  ): NonRpcResponse | null {
     if (
       this.options.tls?.mode === 'required' &&
       !connection.usesTls &&
@@ -347,10 +360,8 @@ export class ControlServer {
       isPublic,
     )
     if (result.kind === 'refused') {
-      if (!result.isInvalidToken || !this.options.tokens.cannotCheckYet(parseBearerToken(authorization)!))
-        return this.authFailureResponse(connection, result)
-      const message =
-        "the replica has not read the cluster's tokens yet; try again when it has started, or use the network key"
+      if (!result.isInvalidToken || canJudgeToken) return this.authFailureResponse(connection, result)
+      const message = `${TOKENS_OUTDATED_MESSAGE}; the network key always works`
       return { status: 503, body: { code: 'unavailable', message } }
     }
     if (result.kind === 'public') {

@@ -61,7 +61,7 @@ test('HTTPS works with the right CA or a pinned certificate, and explains each T
       controlHost: '127.0.0.1',
       controlPort: 0,
       checkLiveness: () => ({ ok: true, reason: '' }),
-      tokens: { authenticate: () => null, cannotCheckYet: () => false, isStillValid: () => false },
+      tokens: { authenticate: () => null, canJudge: async () => true, isStillValid: () => false },
       onAuditRecord: () => {},
       registerRoutes: () => {},
       tls: certificate ? { mode: 'required', certificate } : null,

@@ -16,6 +16,10 @@ export const RPC_PERMISSIONS = ['anonymous', 'read', 'write', 'invalid', 'rateLi
 export const INVALID_TOKEN_CAUSES =
   'it was revoked, has expired, belongs to another cluster, or has not reached this replica yet'
 
+/** The message of the `unavailable` error for a token that the replica cannot judge. */
+export const TOKENS_OUTDATED_MESSAGE =
+  "this replica has not read the cluster's latest tokens yet; try again, or call another replica"
+
 const AUTH_HEADER_EXAMPLE = 'authorization: Bearer TOKEN'
 const READ_TOKEN_HINT = `${AUTH_HEADER_EXAMPLE}; skep ctl token prints a read-only token`
 

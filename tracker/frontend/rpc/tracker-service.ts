@@ -10,7 +10,7 @@ import {
   type HandlerContext,
 } from '@connectrpc/connect'
 import { KEY_HEADER, NONCE_HEADER, SIGNATURE_HEADER, TIME_HEADER } from '@skep/wire/crypto/signing.ts'
-import { addressText, type ClientAddress } from '@skep/wire/net/client-address.ts'
+import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import {
   type AnnounceRequest,
   AnnounceRequest_Event as Event,
@@ -23,6 +23,7 @@ import type { ShardClient } from '../../shard/forward/client.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import {
   type CallResponse,
+  clientAddressText,
   connectErrorResponse,
   firstHeaderValue,
   isStreamingResponse,
@@ -33,7 +34,7 @@ import {
 import type { RpcContext } from '../http/server.ts'
 import { type RpcAnnounce, RpcAnnounceScrapeCodec, type RpcCredential } from './message-codec.ts'
 import type { NamedPeers } from './peer-names.ts'
-import { mayRead, type RpcPermission, throwReadDenied } from './permissions.ts'
+import { mayRead, type RpcPermission, TOKENS_OUTDATED_MESSAGE, throwReadDenied } from './permissions.ts'
 import { type ProposePublication, Publisher } from './publisher.ts'
 import { CLUSTER_RPC_PREFIX, RPC_PATHS, RpcDispatcher, TRACKER_RPC_PREFIX } from './service.ts'
 
@@ -67,6 +68,8 @@ export type TrackerServiceOptions = {
    * Returns the permission of a call, given its `authorization` header ('' if absent) and its source address.
    */
   readonly permissionOf: (authorization: string, address: string) => RpcPermission
+  /** Waits until `permissionOf` can judge a call. Resolves with false if the replica is too far behind. */
+  readonly canJudge: (authorization: string, address: string) => Promise<boolean>
 }
 
 /** Returns a factory for the gRPC/Connect API handler, to pass as the HTTP server's `rpc` option. */
@@ -149,6 +152,9 @@ class TrackerService implements RpcHandler {
   async handle(request: RpcRequest): Promise<CallResponse> {
     this.callsInFlight++
     try {
+      const authorization = firstHeaderValue(request, 'authorization')
+      if (authorization !== '' && !(await this.options.canJudge(authorization, clientAddressText(request))))
+        return connectErrorResponse(503, 'unavailable', TOKENS_OUTDATED_MESSAGE)
       if (request.path.startsWith(CLUSTER_RPC_PREFIX))
         return this.options.tracker.countIfExpired(monotonicMs())
           ? connectErrorResponse(503, 'unavailable', FAILURE_MESSAGES[EXPIRED]!)
@@ -186,10 +192,9 @@ class TrackerService implements RpcHandler {
   }
 
   private permissionOf(request: RpcRequest): RpcPermission {
-    const { client } = request
     const credential = firstHeaderValue(request, 'authorization')
     if (credential === '') return 'anonymous'
-    const permission = this.options.permissionOf(credential, client === null ? '' : addressText(client))
+    const permission = this.options.permissionOf(credential, clientAddressText(request))
     if (permission === 'invalid' || permission === 'rateLimited') this.options.httpCounters.wrongTokens++
     return permission
   }

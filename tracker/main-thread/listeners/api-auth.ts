@@ -3,13 +3,12 @@
 // admin/auth/invalid-tokens.ts).
 
 import type { SlotOwner } from '@skep/runtime/limits/fair-slots.ts'
-import { addressText } from '@skep/wire/net/client-address.ts'
 import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { InvalidTokenLimiter } from '../../admin/auth/invalid-tokens.ts'
 import { isRoleAtLeast, slotOwnerOf } from '../../admin/auth/roles.ts'
 import { includesDigest, type TokenAuthenticator, tokenDigestOf } from '../../admin/auth/tokens.ts'
 import { deriveListingToken } from '../../admin/keys/network-key.ts'
-import { headerValue, type RpcRequest } from '../../frontend/http/request/messages.ts'
+import { clientAddressText, headerValue, type RpcRequest } from '../../frontend/http/request/messages.ts'
 import type { RpcPermission } from '../../frontend/rpc/permissions.ts'
 import { monotonicMs } from '../../threads/state.ts'
 
@@ -52,12 +51,11 @@ export class ApiAuthenticator {
   }
 
   /** Returns the client that an authorized call is charged to. All listing tokens share one identity. */
-  slotOwnerOf({ headerFields, client }: RpcRequest): SlotOwner {
-    const token = this.tokens.authenticate(parseBearerToken(headerValue(headerFields, 'authorization')) ?? '')
-    return slotOwnerOf(
-      token?.caller ?? { name: '', role: 'reader' },
-      client === null ? '' : addressText(client),
+  slotOwnerOf(request: RpcRequest): SlotOwner {
+    const token = this.tokens.authenticate(
+      parseBearerToken(headerValue(request.headerFields, 'authorization')) ?? '',
     )
+    return slotOwnerOf(token?.caller ?? { name: '', role: 'reader' }, clientAddressText(request))
   }
 
   /** Returns human-readable warnings about invalid tokens. */

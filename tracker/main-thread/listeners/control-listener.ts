@@ -6,7 +6,7 @@ import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { CertificateSchema, State } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { TokenAuthenticator } from '../../admin/auth/tokens.ts'
+import { NO_LEASE, TokenAuthenticator, type TokenLease } from '../../admin/auth/tokens.ts'
 import type { AuditRecord } from '../../admin/control/audit.ts'
 import {
   type ControlledReplica,
@@ -143,7 +143,10 @@ export class ControlListener implements ControlledReplica {
   enterStandby(startError: string): void {
     const { runningMember: member } = this
     if (member !== null)
-      this.tokens.setStoredTokenLookup(createTokenLookup(member.stateEditor.credentials.list('token')))
+      this.tokens.setStoredTokenLookup(
+        createTokenLookup(member.stateEditor.credentials.list('token')),
+        NO_LEASE,
+      )
     for (const file of this.watchedFiles) file.stop()
     this.watchedFiles = []
     this.runningMember = null
@@ -173,7 +176,7 @@ export class ControlListener implements ControlledReplica {
   }
 
   /** Enables all control API calls once the replica is a running cluster member. */
-  attachMember(runningMember: RunningMember, channels: ShardChannels): void {
+  attachMember(runningMember: RunningMember, channels: ShardChannels, tokenLease: TokenLease): void {
     this.forwarder = new LeaderForwarder({
       store: runningMember.stateEditor.store,
       channels,
@@ -183,7 +186,7 @@ export class ControlListener implements ControlledReplica {
       requestTimeoutMs: requestTimeoutMsOf(this.overridableConfig.config),
     })
     this.runningMember = runningMember
-    this.tokens.setStoredTokenLookup(runningMember.stateEditor.credentials.findTokenByDigest)
+    this.tokens.setStoredTokenLookup(runningMember.stateEditor.credentials.findTokenByDigest, tokenLease)
     if (this.draining) void runningMember.replica.setDraining(true).catch(() => {})
   }
 
@@ -192,9 +195,10 @@ export class ControlListener implements ControlledReplica {
     const { caller, from, request, outcome } = record
     this.log.info({ audit: true, ...record }, 'control API request')
     const result = outcome === 'done' ? '' : `: ${outcome}`
+    // The replica is the target of many calls, such as Stop, and other members show this event too.
     // Do not replicate denied attempts: an unauthorized caller must not cause disk writes on every replica.
     this.runningMember?.replica.recordAuditEvent(
-      `${caller} from ${from}: ${request}${result}`,
+      `${caller} from ${from} at ${this.name}: ${request}${result}`,
       outcome !== 'permission_denied',
     )
   }

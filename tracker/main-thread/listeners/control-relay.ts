@@ -16,6 +16,7 @@ import { SignInCodes } from '../../admin/auth/sign-in-codes.ts'
 import { ROOT_TOKEN_NAME, type TokenAuthenticator } from '../../admin/auth/tokens.ts'
 import {
   type CallResponse,
+  clientAddressText,
   connectErrorResponse,
   firstHeaderValue,
   type RpcRequest,
@@ -44,7 +45,7 @@ export type Member = {
 }
 
 export type ControlRelayOptions = {
-  readonly tokens: Pick<TokenAuthenticator, 'authenticate'>
+  readonly tokens: Pick<TokenAuthenticator, 'authenticate' | 'canJudge'>
   /** The current network keys, with the active one first. */
   readonly networkKeys: { readonly keys: readonly string[] }
   readonly getReplicaName: () => Promise<string>
@@ -82,11 +83,11 @@ export class ControlRelay {
 
   /** Forwards one call. Failures become error responses, so it never rejects. */
   async relayCall(request: RpcRequest): Promise<CallResponse> {
-    const address = request.client === null ? '' : addressText(request.client)
+    const address = clientAddressText(request)
     const rejection = transportRejectionOf(request, address)
     if (rejection !== null) return rejection
     if (request.path === REDEEM_SIGN_IN_CODE_PATH)
-      return redeemSignInCode(this.signInCodes, request, await this.options.getReplicaName())
+      return await redeemSignInCode(this.signInCodes, request, await this.options.getReplicaName())
     const caller = this.callerOrErrorResponse(request, address)
     if ('status' in caller) return caller
     if (request.path === ISSUE_SIGN_IN_CODES_PATH) return issueSignInCodes(this.signInCodes, request)

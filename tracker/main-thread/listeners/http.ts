@@ -6,6 +6,7 @@ import type { MessagePort } from 'node:worker_threads'
 import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
+import { parseBearerToken } from '../../admin/auth/guard.ts'
 import { ListingThread } from '../../admin/listing/start.ts'
 import { type HttpFrontEnd, type HttpOptions, startHttp } from '../../frontend/http/server.ts'
 import type { NamedPeers } from '../../frontend/rpc/peer-names.ts'
@@ -46,6 +47,8 @@ export function createControlRelay(
   const authenticator = new ApiAuthenticator(watchedNetworkKeys, tokens)
   const permissionOf = (authorization: string, address: string): RpcPermission =>
     authenticator.permissionOf(authorization, address)
+  const canJudge = (authorization: string, address: string): Promise<boolean> =>
+    tokens.canJudge(parseBearerToken(authorization) ?? '', address)
   const relay = new ControlRelay({
     tokens,
     networkKeys: watchedNetworkKeys,
@@ -58,7 +61,7 @@ export function createControlRelay(
       port: server.port,
     }),
   })
-  return { relay, permissionOf, authenticator }
+  return { relay, permissionOf, canJudge, authenticator }
 }
 
 /** Starts the HTTP and WebSocket front ends. Rejects like `startHttp`, and then leaves nothing running. */
@@ -79,7 +82,7 @@ export async function openHttp(
       .flatMap(({ replicas = [] }) => replicas)
       .map(({ name = '', controlAddress = '' }) => ({ name, controlAddress, isLocalReplica: false }))
   }
-  const { relay, permissionOf, authenticator } = createControlRelay(controlListener, listMembers)
+  const { relay, permissionOf, canJudge, authenticator } = createControlRelay(controlListener, listMembers)
   const listing = new ListingThread(
     replica.swarmTableBuffers,
     (error) =>
@@ -104,6 +107,7 @@ export async function openHttp(
         serveSwarmListing: (request) => listing.call(request, authenticator.slotOwnerOf(request)),
         serveControlApi: (request) => relay.relayCall(request),
         permissionOf,
+        canJudge,
         namedPeers: options.namedPeers,
       }),
       webUiFile,

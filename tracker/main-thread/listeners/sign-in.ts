@@ -7,10 +7,12 @@ import { parseBearerToken } from '../../admin/auth/guard.ts'
 import type { SignInCodes } from '../../admin/auth/sign-in-codes.ts'
 import {
   type CallResponse,
+  clientAddressText,
   connectErrorResponse,
   firstHeaderValue,
   type RpcRequest,
 } from '../../frontend/http/request/messages.ts'
+import { TOKENS_OUTDATED_MESSAGE } from '../../frontend/rpc/permissions.ts'
 
 const IssueRequest = jsonObject({ replicas: v.pipe(v.array(v.string()), v.maxLength(MAX_SIGN_IN_CODES)) })
 const RedeemRequest = jsonObject({ code: v.string() })
@@ -30,9 +32,16 @@ export function issueSignInCodes(codes: SignInCodes, request: RpcRequest): CallR
 }
 
 /** `replica` is the name of this replica. */
-export function redeemSignInCode(codes: SignInCodes, { body }: RpcRequest, replica: string): CallResponse {
-  const { success, output } = v.safeParse(RedeemRequest, Buffer.from(body).toString())
-  const token = success ? codes.redeem(output.code, replica, Date.now()) : null
+export async function redeemSignInCode(
+  codes: SignInCodes,
+  request: RpcRequest,
+  replica: string,
+): Promise<CallResponse> {
+  const { success, output } = v.safeParse(RedeemRequest, Buffer.from(request.body).toString())
+  const code = success ? output.code : ''
+  if (!(await codes.canJudge(code, replica, clientAddressText(request))))
+    return connectErrorResponse(503, 'unavailable', TOKENS_OUTDATED_MESSAGE)
+  const token = codes.redeem(code, replica, Date.now())
   if (token !== null) return secretResponse({ token })
   return connectErrorResponse(
     401,

@@ -4,6 +4,7 @@
 import { randomInt } from 'node:crypto'
 import type { Health } from '@skep/wire/tracker/health.ts'
 import { loadAccessListFiles } from '../../admin/access/lists.ts'
+import type { TokenLease } from '../../admin/auth/tokens.ts'
 import { createClusterStateEditor } from '../../admin/control/changes.ts'
 import type { StopOrStartRequest } from '../../admin/control/cluster.ts'
 import { leaderRedirectMessage } from '../../admin/control/membership-handlers.ts'
@@ -15,13 +16,15 @@ import { isMultiReplica } from '../../config/validation.ts'
 import { NamedPeers } from '../../frontend/rpc/peer-names.ts'
 import { startUdpWorkers, type UdpPorts } from '../../frontend/udp/start.ts'
 import { serveSwarmTotals } from '../../shard/api/totals.ts'
+import { CONFIG_LEASE_MS } from '../../shard/control/config-sync.ts'
 import { ShardClient } from '../../shard/forward/client.ts'
 import { ForwardQueue } from '../../shard/forward/queue.ts'
+import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Settings } from '../../swarm/table/settings.ts'
 import { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
-import { requestTimeoutMsOf } from '../../threads/timeouts.ts'
+import { electionTimeoutMsOf, requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { startPeriodicBackups } from '../backups/periodic.ts'
 import {
   allocateSharedMemory,
@@ -246,6 +249,7 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
   controlListener.attachMember(
     { ...report, ...shardOperations, topTalkers, stateEditor, replica },
     shared.shards.channels,
+    tokenLeaseOf(core),
   )
   if (isMultiReplica(config))
     stops.push(
@@ -257,4 +261,18 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
       ),
     )
   return http
+}
+
+/** Tokens are issued in shard 0, so the other shards read them under their configuration lease. */
+function tokenLeaseOf({ store, servingState, config }: ReplicaThreadAndUdp): TokenLease {
+  // A replica that is joining learns its shard only with its first snapshot.
+  const routes = new ShardRoutes(store)
+  const isConfigShard = (): boolean => routes.localShard === CONFIG_SHARD
+  return {
+    isValidAt: (atMs) =>
+      isConfigShard() ? servingState.canServeReads(atMs) : servingState.hasConfigLease(atMs),
+    get maxDurationMs() {
+      return isConfigShard() ? electionTimeoutMsOf(config) : CONFIG_LEASE_MS
+    },
+  }
 }

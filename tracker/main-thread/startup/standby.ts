@@ -85,7 +85,7 @@ async function openStandbyHttp(
   const { config } = overridableConfig
   const servingState = allocateSharedStateBuffer()
   new SharedReplicaState(servingState).setState(STOPPING)
-  const { relay, permissionOf } = createControlRelay(controlListener, async () => members)
+  const { relay, permissionOf, canJudge } = createControlRelay(controlListener, async () => members)
   const http = await startHttp({
     ...config,
     ...httpLimitsOf(config),
@@ -104,6 +104,7 @@ async function openStandbyHttp(
         connectErrorResponse(503, 'unavailable', controlListener.membershipPendingReason()),
       serveControlApi: (request) => relay.relayCall(request),
       permissionOf,
+      canJudge,
     }),
     webUiFile,
     stats: () => ({}),

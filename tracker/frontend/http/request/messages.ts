@@ -1,6 +1,6 @@
 // Requests and responses that are independent of the HTTP version, and the interface to the gRPC/Connect API.
 
-import type { ClientAddress } from '@skep/wire/net/client-address.ts'
+import { addressText, type ClientAddress } from '@skep/wire/net/client-address.ts'
 
 /** Maximum size of an RPC request body, in bytes. A scrape of 256 hex info_hashes takes 11 KiB of JSON. */
 export const MAX_RPC_BODY_BYTES = 16 * 1024
@@ -97,7 +97,7 @@ export function toHttpResponse({ status, header, body, trailer }: CallResponse):
 export type RpcHandler = {
   /** Number of calls in progress. */
   readonly callsInFlight: number
-  /** True if `path` belongs to the API. */
+  /** True if `path` is that of a method. */
   handlesPath(path: string): boolean
   handle(request: RpcRequest): Promise<CallResponse>
 }
@@ -105,4 +105,9 @@ export type RpcHandler = {
 /** Returns the value of the first field with this lowercase name, or '' if there is none. */
 export function firstHeaderValue({ headerFields }: RpcRequest, name: string): string {
   return headerFields.find((field) => field[0] === name)?.[1] ?? ''
+}
+
+/** Returns the client's address, or '' if it is unknown. */
+export function clientAddressText({ client }: RpcRequest): string {
+  return client === null ? '' : addressText(client)
 }
