@@ -332,12 +332,12 @@ const HEARTBEAT_INTERVAL_SCHEMA = withCelRules(
   stringMatching(
     /^([0-9]+(ms|s|m))+$/,
     16,
-    (duration) => `must be a duration from 50ms to 1m, such as 500ms or 1s, not "${duration}"`,
-    (duration) => parseDurationToMs(duration)! >= 50 && parseDurationToMs(duration)! <= 60_000,
+    (duration) => `must be a duration from 50ms to 10s, such as 500ms or 1s, not "${duration}"`,
+    (duration) => parseDurationToMs(duration)! >= 50 && parseDurationToMs(duration)! <= 10_000,
   ),
   {
-    rule: "duration(self) >= duration('50ms') && duration(self) <= duration('1m')",
-    message: 'spec.keepalive must be a duration from 50ms to 1m',
+    rule: "duration(self) >= duration('50ms') && duration(self) <= duration('10s')",
+    message: 'spec.keepalive must be a duration from 50ms to 10s',
   },
 )
 
@@ -460,7 +460,7 @@ const POD_SETTINGS_SCHEMA = withCelRules(
     terminationGracePeriodSeconds: fieldWithCrdDefault(
       integerInRange(10, 3600),
       60,
-      'Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10. The operator adds deregistrationSeconds.',
+      'Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10, and more with a keepalive above 1s. The operator adds deregistrationSeconds.',
     ),
     deregistrationSeconds: optionalField(
       integerInRange(0, 600),
@@ -630,7 +630,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   keepalive: fieldWithCrdDefault(
     HEARTBEAT_INTERVAL_SCHEMA,
     '1s',
-    'Half the Raft election timeout, as a duration from 50ms to 1m, such as 500ms.',
+    'Half the Raft election timeout, as a duration from 50ms to 10s, such as 500ms.',
   ),
   memory: fieldWithCrdDefault(
     byteQuantityAtLeast('spec.memory', '16Mi', '512Mi'),

@@ -16,7 +16,7 @@ import {
 } from './names.ts'
 import { SPEC_FIELD_BY_RESERVED_OPTION } from './reserved-options.ts'
 import { MAX_CLUSTER_NAME_LENGTH, type TrackerCluster } from './types.ts'
-import { formatMebibytes, multicastGroupPort, parseByteQuantity } from './units.ts'
+import { formatMebibytes, multicastGroupPort, parseByteQuantity, parseDurationToMs } from './units.ts'
 
 export type FieldError = { readonly fieldPath: string; readonly message: string }
 
@@ -183,11 +183,13 @@ function checkImageRepositoryIsSet(s: SpecWithDefaults, report: ReportFieldError
 
 function checkGracePeriodAndSpread(s: SpecWithDefaults, report: ReportFieldError): void {
   const { pod } = s
-  const min = pod.drainSeconds + 10
+  // A leader may have to wait for an election timeout, which is twice the keepalive, to hand over.
+  const stopSeconds = Math.max(10, 8 + Math.ceil((2 * (parseDurationToMs(s.keepalive) ?? 0)) / 1000))
+  const min = pod.drainSeconds + stopSeconds
   if (pod.terminationGracePeriodSeconds < min)
     report(
       'spec.pod.terminationGracePeriodSeconds',
-      `must be at least ${min}: spec.pod.drainSeconds (${pod.drainSeconds}) plus 10 seconds to shut down`,
+      `must be at least ${min}: spec.pod.drainSeconds (${pod.drainSeconds}) plus ${stopSeconds} seconds to shut down with this spec.keepalive`,
     )
   if (s.hostNetwork && s.topologySpread.nodes === 'Off')
     report(

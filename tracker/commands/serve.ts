@@ -20,6 +20,7 @@ import { ReplicaFailed } from '../replica-thread/handle.ts'
 import type { Settings } from '../swarm/table/settings.ts'
 import { forceExitIfFileReadHangs, setExitDeadline } from '../threads/exit.ts'
 import { startMemoryTrimming } from '../threads/release-memory.ts'
+import { extraElectionMsOf } from '../threads/timeouts.ts'
 
 /** Time from the first signal until the process exits, even if the replica has not stopped. */
 const STOP_TIMEOUT_SECONDS = 15
@@ -81,7 +82,8 @@ export async function serveReplica(
     log.info('stopped')
     return OK
   }
-  void signals.first.then(() => setExitDeadline(STOP_TIMEOUT_SECONDS + beforeStopSeconds, log))
+  const stopSeconds = STOP_TIMEOUT_SECONDS + extraElectionMsOf(config) / 1000
+  void signals.first.then(() => setExitDeadline(stopSeconds + beforeStopSeconds, log))
   if (!isInteractive)
     process.on('SIGHUP', () => {
       log.info('SIGHUP: reloading the files that have changed')

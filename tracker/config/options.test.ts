@@ -186,7 +186,7 @@ test('option values at the limits are accepted and values beyond them are reject
     ['interval', ['10s', '1d', '90m'], ['9s', '2d', '10500ms', '1800']],
     ['udp-workers', ['1', '64'], ['0', '65']],
     ['udp-max-response-size', ['512', '1472B'], ['511', '1473']],
-    ['keepalive', ['50ms', '1m'], ['49ms', '61s', '500', '-1ms', 'ms']],
+    ['keepalive', ['50ms', '10s'], ['49ms', '11s', '500', '-1ms', 'ms']],
     ['interval-min', ['0', '1h'], ['2d']],
     [
       'trusted-proxies',
@@ -317,7 +317,7 @@ test('shell completions list every option and are valid in each shell', () => {
     for (const key of CONFIG_KEYS)
       assert.ok(script.includes(`${mark}${OPTIONS[key].flag}`), `${shell} ${key}`)
   }
-  assert.match(completionScriptFor('zsh'), /--keepalive\[.*from 50ms to 1m; default 1s\]/)
+  assert.match(completionScriptFor('zsh'), /--keepalive\[.*from 50ms to 10s; default 1s\]/)
   for (const shell of ['bash', 'zsh', 'fish']) {
     const { status, stderr, error } = spawnSync(shell, ['-n'], {
       input: completionScriptFor(shell),

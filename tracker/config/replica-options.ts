@@ -18,6 +18,7 @@ import {
   SWITCH,
 } from '@skep/runtime/options/values.ts'
 import { MAX_SHARDS } from '../swarm/slots/ring/ring.ts'
+import { DEFAULT_KEEPALIVE_MS, MAX_KEEPALIVE_MS } from '../threads/timeouts.ts'
 
 const DAY_MS = 86_400_000
 const MIB = 1024 * 1024
@@ -102,8 +103,8 @@ export const REPLICA_OPTIONS = optionGroup('Replication (not needed for a single
   },
   keepaliveMs: {
     flag: 'keepalive',
-    type: millisecondsOption(50, 60_000),
-    default: 1000,
+    type: millisecondsOption(50, MAX_KEEPALIVE_MS),
+    default: DEFAULT_KEEPALIVE_MS,
     description:
       'Half the election timeout. The leader sends five heartbeats in this time. Use the same value on all replicas.',
   },

@@ -61,6 +61,27 @@ test('three replicas bootstrap a cluster, each serves its own clients, and leade
     await Promise.all([leader, followers[1]!].map((one) => one.handle.stop({ purge: false })))
   }))
 
+test('a leader that stops hands over, although its successor has just restarted with a long keepalive', () =>
+  withTestCluster(3, async (group) => {
+    const all = await Promise.all([0, 1, 2].map((i) => group.startReplica(i, 3, { keepaliveMs: 1000 })))
+    await Promise.all(all.map((one) => one.handle.whenFirstServing))
+    const statuses = await Promise.all(all.map((one) => one.handle.status()))
+    const leader = all[statuses.findIndex((s) => s.role === 'leader')]!
+    const restarted = all.find((one) => one !== leader)!
+    await restarted.handle.stop({ purge: false })
+    const successor = await group.startReplica(all.indexOf(restarted), 3, { keepaliveMs: 3000 })
+    await successor.handle.whenFirstServing
+    void leader.handle.changeMembership({ kind: 'transfer', to: successor.name }).catch(() => {})
+    await until('the transfer begins', 60_000, async () =>
+      (await leader.handle.clusterEventsAfter(0)).some(({ kind }) => kind === 'transfer'),
+    )
+    await leader.handle.stop({ purge: false })
+    await addPeersAndAssertApplied(successor, 7, 0, 1)
+    const kinds = (await successor.handle.clusterEventsAfter(0)).map(({ kind }) => kind)
+    assert.ok(kinds.includes('handed over'), kinds.join())
+    group.stopAllReplicas()
+  }))
+
 test('a partitioned leader loses its lease, the others continue, and its pending changes commit after healing', () =>
   withTestCluster(3, async (group) => {
     const quick = { keepaliveMs: 100 }

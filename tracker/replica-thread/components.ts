@@ -29,6 +29,7 @@ import { allocateTableBuffers, Store } from '../swarm/table/store.ts'
 import { DELAY_FACTORS } from '../threads/batch-delay.ts'
 import type { FrontEndRingBuffers } from '../threads/producer.ts'
 import { SharedReplicaState } from '../threads/state.ts'
+import { DEFAULT_KEEPALIVE_MS } from '../threads/timeouts.ts'
 import { addLocalAuditEvent } from './audit.ts'
 import { withGrownSize } from './capacity.ts'
 import { type PendingRingBatch, RingFeed } from './feed.ts'
@@ -39,8 +40,6 @@ import { MAX_ADDRESSES_PER_REPORT, MemberReports } from './status-report.ts'
 import { buildClusterView } from './view.ts'
 import { WebSocketRelay } from './websocket-relay.ts'
 
-/** Default keepalive interval, which a standalone replica uses. */
-const DEFAULT_KEEPALIVE_MS = 1000
 const DEFAULT_COMMIT_TIMEOUT_MS = 3500
 const MIN_UPTIME_FOR_CLUSTER_UPGRADE_MS = 600_000
 

@@ -3,6 +3,7 @@
 
 import { memberDisplayName } from '../consensus/directory/directory.ts'
 import { isCaughtUp, isVoter } from '../consensus/membership/view.ts'
+import { extraElectionMsOf } from '../threads/timeouts.ts'
 import type { ReplicaComponents } from './components.ts'
 import { buildClusterView } from './view.ts'
 
@@ -21,7 +22,7 @@ export async function startOrCancelDrain(parts: ReplicaComponents, on: boolean):
   if (!on) return 'the drain was canceled, and the replica can become the leader again'
   if (member.otherMemberIds.length === 0)
     return 'this replica is the only member, so leadership cannot be transferred'
-  const untilMs = clock.now() + LEADERSHIP_TRANSFER_TIMEOUT_MS
+  const untilMs = clock.now() + LEADERSHIP_TRANSFER_TIMEOUT_MS + extraTransferMsOf(parts)
   let reason = ''
   for (;;) {
     const { isLeader, status } = member.replica
@@ -56,4 +57,10 @@ function pickNextLeaderId(parts: ReplicaComponents): number {
     clock.now(),
     (id) => isVoter(view, id) && isCaughtUp(view, id) && !statusReports.isDraining(id),
   )
+}
+
+/** Returns how much longer than by default a transfer may take. Its target may have the longest keepalive. */
+export function extraTransferMsOf({ keepaliveMs, member }: ReplicaComponents): number {
+  const others = member.otherMemberIds.map((id) => member.peers.keepalivesMs.get(id) ?? 0)
+  return extraElectionMsOf({ keepaliveMs: Math.max(keepaliveMs, ...others) })
 }

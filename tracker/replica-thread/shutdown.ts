@@ -5,6 +5,7 @@
 import { leaveCluster } from '../consensus/membership/leave.ts'
 import { STOPPING } from '../threads/state.ts'
 import type { ReplicaComponents } from './components.ts'
+import { extraTransferMsOf } from './drain.ts'
 import type { ReplicaCommand } from './messages.ts'
 import { buildClusterView } from './view.ts'
 
@@ -40,15 +41,16 @@ export class ReplicaShutdown {
   beginShutdown({ commandId, purge }: Extract<ReplicaCommand, { kind: 'stop' }>): void {
     const { clock, member, network } = this.components
     const leavesCluster = purge && member.otherMemberIds.length > 0 && network !== null
+    const extraMs = extraTransferMsOf(this.components)
     const stop = {
       commandId,
       purge,
-      deadlineMs: clock.now() + GRACEFUL_STOP_TIMEOUT_MS,
+      deadlineMs: clock.now() + GRACEFUL_STOP_TIMEOUT_MS + extraMs,
       isTransferStartedOrUnneeded: false,
       leaveClusterError: '',
     }
     if (leavesCluster) {
-      stop.deadlineMs = clock.now() + LEAVE_CLUSTER_TIMEOUT_MS
+      stop.deadlineMs = clock.now() + LEAVE_CLUSTER_TIMEOUT_MS + extraMs
       stop.leaveClusterError = 'timed out leaving the cluster'
       void this.leaveCluster(stop)
     }

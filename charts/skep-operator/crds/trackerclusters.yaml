@@ -566,13 +566,13 @@ spec:
                     - relaxed
                   default: committed
                 keepalive:
-                  description: Half the Raft election timeout, as a duration from 50ms to 1m, such as 500ms. Defaults to 1s.
+                  description: Half the Raft election timeout, as a duration from 50ms to 10s, such as 500ms. Defaults to 1s.
                   type: string
                   pattern: ^([0-9]+(ms|s|m))+$
                   maxLength: 16
                   x-kubernetes-validations:
-                    - rule: duration(self) >= duration('50ms') && duration(self) <= duration('1m')
-                      message: spec.keepalive must be a duration from 50ms to 1m
+                    - rule: duration(self) >= duration('50ms') && duration(self) <= duration('10s')
+                      message: spec.keepalive must be a duration from 50ms to 10s
                   default: 1s
                 memory:
                   description: Memory for each replica's swarm table, as a quantity such as 512Mi. A larger value restarts the
@@ -799,8 +799,9 @@ spec:
                         creates one.
                       type: string
                     terminationGracePeriodSeconds:
-                      description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10. The
-                        operator adds deregistrationSeconds. Defaults to 60.
+                      description: Seconds that a terminating pod has before it is killed. Must be at least drainSeconds + 10, and
+                        more with a keepalive above 1s. The operator adds deregistrationSeconds. Defaults to
+                        60.
                       type: integer
                       minimum: 10
                       maximum: 3600

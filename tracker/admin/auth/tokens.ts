@@ -89,7 +89,7 @@ export class TokenAuthenticator {
   /**
    * Waits until `authenticate` can judge a token, which may be newer than this replica's state. Resolves with
    * false if the replica has no lease, so that the caller must retry. The wait sends nothing to the leader,
-   * and ends within one lease. An address that presents too many unknown tokens gets no wait for further ones.
+   * and ends within one lease. An address that has presented too many unknown tokens gets no wait.
    */
   async canJudge(token: string, address: string): Promise<boolean> {
     if (!token.startsWith(TOKEN_PREFIX) || this.authenticate(token) !== null) return true

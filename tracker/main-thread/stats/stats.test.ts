@@ -14,6 +14,7 @@ import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../../swarm/table/settings.ts'
 import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
+import { MAX_KEEPALIVE_MS, requestTimeoutMsOf } from '../../threads/timeouts.ts'
 import { clusterSettingWarnings, udpWarnings } from '../components.ts'
 import { tableCapacityBytes } from './stats.ts'
 import { createPeerTotalsScanner } from './table-scan.ts'
@@ -54,9 +55,11 @@ test('a replica stays ready through an election, but becomes unready sooner if i
   assert.equal(readinessGraceMsOf(membersSeen(4000, null), 1000), 3000)
   assert.equal(
     readinessGraceMsOf(membersSeen(4000, 4000), 2000),
-    10_000,
+    12_000,
     'a longer heartbeat interval tolerates longer silence',
   )
+  for (const keepaliveMs of [50, 1000, 5000, MAX_KEEPALIVE_MS])
+    assert.ok(readinessGraceMsOf(membersSeen(0), keepaliveMs) > requestTimeoutMsOf({ keepaliveMs }))
   assert.equal(readinessGraceMsOf([self], 1000), 10_000, 'a single replica is never partitioned')
 })
 

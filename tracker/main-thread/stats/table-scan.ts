@@ -27,7 +27,7 @@ export function createPeerTotalsScanner(store: Store) {
   let counts = { ...NO_COUNTS }
   let lastCounts = NO_COUNTS
   return {
-    /** Returns the counts of the last full scan. Without an access list, the table has newer ones for some. */
+    /** Returns the counts of the last full scan. Without an access list, some are the table's own. */
     read(): typeof NO_COUNTS {
       if (store.hasActiveAccessList) return lastCounts
       return {

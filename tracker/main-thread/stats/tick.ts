@@ -19,6 +19,7 @@ import { toWords } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { extraElectionMsOf } from '../../threads/timeouts.ts'
 import { withReadDeadline } from './deadline.ts'
 import { HiddenAddressMeter } from './hidden-addresses.ts'
 import { History } from './history.ts'
@@ -74,9 +75,8 @@ export function readinessGraceMsOf(
   const silentMs = Math.max(MIN_PARTITION_SILENCE_MS, PARTITION_MISSED_HEARTBEATS * keepaliveMs)
   const others = members.filter(({ isLocalReplica }) => !isLocalReplica)
   const hasContact = others.some(({ msSinceContact }) => msSinceContact !== null && msSinceContact < silentMs)
-  return others.length === 0 || hasContact
-    ? READY_WITHOUT_LEASE_GRACE_MS
-    : Math.min(silentMs, READY_WITHOUT_LEASE_GRACE_MS)
+  const graceMs = READY_WITHOUT_LEASE_GRACE_MS + extraElectionMsOf({ keepaliveMs })
+  return others.length === 0 || hasContact ? graceMs : Math.min(silentMs, graceMs)
 }
 
 export type Ticker = ReturnType<typeof startTicker>
