@@ -399,7 +399,7 @@ export class Member<T> {
   fillRaftHeaderFields(to: number, stamp: RaftHeaderFields): void {
     stamp.diskFailing = this.diskStallHandler.isDiskFailing
     stamp.writeTimeMs = Math.max(1, this.diskStallHandler.writeTimer.writeTimeMs(this.nowMs))
-    const leaseMs = leaseDurationMs(ELECTION_TICKS, this.tickMsOf(to))
+    const leaseMs = leaseDurationMs(ELECTION_TICKS, this.tickMsOf(to) ?? this.replica.tickMs)
     this.leaseTracker.fillLeaseHeaderFields(to, leaseMs, stamp, this.raftStatus, this.nowMs)
   }
 
@@ -589,14 +589,15 @@ export class Member<T> {
    * limits its lease by the shortest, because that voter is the first to help elect another leader.
    */
   private followShortestKeepalive({ voters, votersOutgoing }: ConfState): void {
-    const ids = [this.options.memberId, ...voters, ...votersOutgoing]
-    this.replica.tickMs = Math.min(...ids.map((id) => this.tickMsOf(id)))
+    const ticksMs = [...voters, ...votersOutgoing].flatMap((id) => this.tickMsOf(id) ?? [])
+    this.replica.tickMs = Math.min(this.tickMs, ...ticksMs)
     this.leaseTracker.setLeaderLeaseDuration(leaseDurationMs(ELECTION_TICKS, this.replica.tickMs))
   }
 
-  /** A member that has not reported its keepalive is taken to have this member's. */
-  private tickMsOf(id: number): number {
-    return (this.peers.keepalivesMs.get(id) ?? this.options.keepaliveMs) / TICKS_PER_KEEPALIVE
+  /** Returns undefined if the member has not reported its keepalive. */
+  private tickMsOf(id: number): number | undefined {
+    const keepaliveMs = this.peers.keepalivesMs.get(id)
+    return keepaliveMs && keepaliveMs / TICKS_PER_KEEPALIVE
   }
 
   /** Records that `member` has started, and discards its timestamps. */
