@@ -49,7 +49,12 @@ export const FOLLOWER_CHANGES: DeploymentCases = {
     const post = (port: number, method: string, token: string, body = {}) =>
       fetch(`http://127.0.0.1:${port}/skep.${method}`, {
         method: 'POST',
-        headers: { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) },
+        headers: {
+          'content-type': 'application/json',
+          'x-forwarded-for': '8.8.8.8',
+          'x-forwarded-proto': 'https',
+          ...(token && { authorization: `Bearer ${token}` }),
+        },
         body: JSON.stringify(body),
       })
     const verdictOf = (call: () => Promise<Response>) =>
