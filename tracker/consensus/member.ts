@@ -140,7 +140,6 @@ export class Member<T> {
     const { options } = this
     return new LinkMonitor({
       ...options,
-      isKeepaliveKnown: (id) => this.peers.keepalivesMs.get(id) !== undefined,
       voterIds: () => this.voterIds,
       otherMemberIds: () => this.otherMemberIds,
       term: () => this.term,

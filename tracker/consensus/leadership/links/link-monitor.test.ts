@@ -15,11 +15,11 @@ type Network = (from: number, channel: Channel, body: Uint8Array) => number
 const WORKING: Network = () => 0
 const DOWN: Network = () => Infinity
 
-/** Members 1 and 2, whose link has worked for `ageMs`. Member 2 may differ, and may run release 0.9.0. */
+/** Members 1 and 2, whose link has worked for `ageMs`. Member 2 may have another keepalive. */
 function startPair(
   keepaliveMs = 1000,
   ageMs = 10 * Math.max(1000, keepaliveMs),
-  second = { keepaliveMs, isOldRelease: false },
+  secondKeepaliveMs = keepaliveMs,
 ) {
   let nowMs = 0
   let network = WORKING
@@ -29,8 +29,7 @@ function startPair(
     (from) =>
       new LinkMonitor({
         memberId: from,
-        keepaliveMs: from === 1 ? keepaliveMs : second.keepaliveMs,
-        isKeepaliveKnown: () => from === 2 || !second.isOldRelease,
+        keepaliveMs: from === 1 ? keepaliveMs : secondKeepaliveMs,
         voterIds: () => [1, 2],
         otherMemberIds: () => [3 - from],
         term: () => 1,
@@ -48,10 +47,7 @@ function startPair(
     network = fault
     for (const endMs = nowMs + ms; nowMs < endMs; ) {
       nowMs += stepMs
-      const isSecondDue = nowMs >= monitors[1]!.nextProbeAtMs
       for (const [i, monitor] of monitors.entries()) monitor.update(nowMs, i === 0 && state.isDiskUnfit)
-      if (second.isOldRelease && isSecondDue)
-        monitors[1]!.nextProbeAtMs = nowMs + Math.max(1000, second.keepaliveMs) / 2
       const due = inFlight.filter(({ atMs }) => atMs <= nowMs)
       inFlight = inFlight.filter(({ atMs }) => atMs > nowMs)
       for (const { from, body } of due) monitors[2 - from]!.receive(from, body, nowMs)
@@ -139,18 +135,17 @@ test('the acceptable round trip follows the keepalive', () => {
   )
 })
 
-for (const isOldRelease of [false, true])
-  test(`a link to ${isOldRelease ? '0.9.0' : 'this release'} with another keepalive is bad only if it fails`, () => {
-    const values = [200, 1000, 3000, 10_000]
-    for (const [own, keepaliveMs] of values.flatMap((a) => values.map((b) => [a, b] as const))) {
-      const { run } = startPair(own, 0, { keepaliveMs, isOldRelease })
-      const pair = `${own} ms beside ${keepaliveMs} ms`
-      const unitMs = Math.max(1000, own, keepaliveMs)
-      for (let ms = 0; ms < 4 * unitMs; ms += STEP_MS) assert.doesNotMatch(run(STEP_MS).join(), /bad/, pair)
-      assert.deepEqual(run(4 * unitMs), atBothEnds('good, faults: 0'), pair)
-      assert.deepEqual(run(4 * unitMs, DOWN), atBothEnds('bad (silent), faults: 1'), pair)
-    }
-  })
+test('a link to a member with another keepalive is bad only if it fails', () => {
+  const values = [200, 1000, 3000, 10_000]
+  for (const [own, keepaliveMs] of values.flatMap((a) => values.map((b) => [a, b] as const))) {
+    const { run } = startPair(own, 0, keepaliveMs)
+    const pair = `${own} ms beside ${keepaliveMs} ms`
+    const unitMs = Math.max(1000, own, keepaliveMs)
+    for (let ms = 0; ms < 4 * unitMs; ms += STEP_MS) assert.doesNotMatch(run(STEP_MS).join(), /bad/, pair)
+    assert.deepEqual(run(4 * unitMs), atBothEnds('good, faults: 0'), pair)
+    assert.deepEqual(run(4 * unitMs, DOWN), atBothEnds('bad (silent), faults: 1'), pair)
+  }
+})
 
 test('a brief interruption leaves no trace, and a fault is forgotten after an hour', () => {
   const { run } = startPair()

@@ -3,11 +3,9 @@
 
 import { LINK_CAUSES, LINK_STATES } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../../transport/frames/types.ts'
-import { LinkRecord } from './link-record.ts'
+import { LinkRecord, PROBE_INTERVAL } from './link-record.ts'
 import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type LinkReport } from './probe.ts'
 
-/** The same for any keepalive, so that a member with a shorter one gets its probes in time. */
-const PROBE_INTERVAL_MS = 500
 /**
  * Sizes of the probes on the bulk channel, which need full packets on Ethernet and with jumbo frames. The
  * other channels carry small probes, so that a path which loses large packets still passes small requests.
@@ -28,7 +26,6 @@ const NO_HISTORY = {
 export type LinkMonitorOptions = {
   readonly memberId: number
   readonly keepaliveMs: number
-  readonly isKeepaliveKnown: (id: number) => boolean
   readonly voterIds: () => readonly number[]
   readonly otherMemberIds: () => readonly number[]
   readonly term: () => number
@@ -70,7 +67,7 @@ export class LinkMonitor {
       this.reportChange(record.measure(nowMs))
     }
     if (nowMs < this.nextProbeAtMs) return
-    this.nextProbeAtMs = nowMs + PROBE_INTERVAL_MS
+    this.nextProbeAtMs = nowMs + 1000 * PROBE_INTERVAL
     this.sendProbes(CHANNELS, nowMs)
   }
 
@@ -79,7 +76,6 @@ export class LinkMonitor {
     const record = this.records.get(from)
     const probe = record && decodeProbe(body)
     if (!probe) return
-    if (!this.options.isKeepaliveKnown(from)) record.inferInterval(probe)
     // An immediate echo lets the other end see a repair up to one interval sooner.
     if (record.receive(probe, nowMs)) this.sendProbes([probe.channel as Channel], nowMs, [record])
     const handover = probe.report?.handover

@@ -7,7 +7,6 @@
 
 import type { LinkCause } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, CONTROL_CHANNEL } from '../../transport/frames/types.ts'
-import { InferredInterval } from './inferred-interval.ts'
 import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
 
 /**
@@ -16,7 +15,8 @@ import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
  */
 const [GOOD_ROUND_TRIP, USABLE_ROUND_TRIP] = [0.5, 0.7]
 // Durations in the unit that `timeUnitMs` returns.
-const PROBE_INTERVAL = 0.5
+/** Probes are sent as if the unit were 1 s, so that they are on time for a member with another keepalive. */
+export const PROBE_INTERVAL = 0.5
 const SPELL_ENDS_AFTER = 1
 /** A shorter spell delays no request noticeably, and leaves no trace. */
 const FAULT_AFTER = 1
@@ -63,7 +63,7 @@ type Surroundings = {
 export class LinkRecord {
   readonly id: number
   private readonly keepaliveMs: number
-  private inferredInterval: InferredInterval | null = null
+  private readonly unitMs: number
   private channels = CHANNELS.map(newChannelRecord)
   private lastReport: LinkReport | null = null
   private lateAtMs: number
@@ -87,6 +87,7 @@ export class LinkRecord {
   constructor(id: number, keepaliveMs: number, nowMs: number) {
     this.id = id
     this.keepaliveMs = keepaliveMs
+    this.unitMs = timeUnitMs(keepaliveMs)
     this.lateAtMs = this.unusableAtMs = nowMs
     this.lastSeenCause = { cause: 'silent', sinceMs: nowMs }
     this.startConnecting(nowMs)
@@ -112,12 +113,6 @@ export class LinkRecord {
       record.confirmedAtMs = echoedMs + Math.min(heldMs, PROBE_INTERVAL * this.unitMs)
     }
     return endsSilence
-  }
-
-  /** Records a probe from a member whose keepalive is unknown. */
-  inferInterval(probe: Probe): void {
-    this.inferredInterval ??= new InferredInterval()
-    this.inferredInterval.record(probe)
   }
 
   /** Returns the other end's latest report, or null if it may be outdated. */
@@ -207,10 +202,6 @@ export class LinkRecord {
       faultAgesMs: this.faultsAtMs.map((atMs) => Math.max(0, Math.floor(nowMs - atMs))),
       transferCount: this.transfersAtMs.length,
     }
-  }
-
-  private get unitMs(): number {
-    return Math.max(timeUnitMs(this.keepaliveMs), (this.inferredInterval?.ms ?? 0) / PROBE_INTERVAL)
   }
 
   /** How long the link has been bad, or a negative number if it is not. */
