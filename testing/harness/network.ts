@@ -55,7 +55,8 @@ export async function buildNetwork(
   return Promise.all(names.map((name, i) => addHost(name, i + 2, seconds)))
 }
 
-async function addHost(name: string, number: number, seconds: number): Promise<Host> {
+/** Adds a host to the bridge. `number` is the last part of its addresses, from 2 to 199. */
+export async function addHost(name: string, number: number, seconds = HOST_LIFETIME_SECONDS): Promise<Host> {
   const holder = spawn('unshare', ['--net', 'sh', '-c', `echo ready; exec sleep ${seconds}`], {
     stdio: ['ignore', 'pipe', 'ignore'],
   })

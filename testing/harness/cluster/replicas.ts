@@ -75,6 +75,7 @@ export type Status = {
   }
   /** Absent until the replica belongs to a cluster. */
   readonly raft?: {
+    readonly clusterId?: string
     readonly memberId: string
     readonly role: string
     readonly clusterVersion?: number
@@ -91,6 +92,7 @@ export type Status = {
       connectionDetail?: string
       lag?: string
     }[]
+    readonly transfers?: readonly { readonly totalBytes?: string }[]
     readonly removed?: string
   }
 }
@@ -367,11 +369,12 @@ export class Replicas {
     await this.healthWatcher?.probeNow(this.all)
   }
 
-  /** True if all replicas serve under one leader. The health watcher has then seen that too. */
+  /** True if all replicas serve under one leader per shard. The health watcher has then seen that too. */
   async areAllServing(): Promise<boolean> {
     const all = await Promise.all(this.all.map((replica) => this.status(replica)))
-    const leaders = new Set(all.map((status) => status?.raft?.leaderId))
-    if (leaders.size !== 1 || all.some((status) => status?.state !== 'STATE_SERVING')) return false
+    const shards = new Set(all.map((status) => status?.raft?.clusterId))
+    const leaders = new Set(all.map((status) => `${status?.raft?.clusterId} ${status?.raft?.leaderId}`))
+    if (leaders.size !== shards.size || all.some((status) => status?.state !== 'STATE_SERVING')) return false
     await this.healthWatcher?.probeNow(this.all)
     return true
   }

@@ -19,6 +19,9 @@ export type AttachMessage = {
   readonly down: LineOptions
 }
 
+/** Changes the lines of an attached address. */
+export type LinesMessage = Pick<AttachMessage, 'address' | 'up' | 'down'> & { readonly kind: 'lines' }
+
 /** Sets the fault of the packets from one attached address to another. */
 export type LinkMessage = {
   readonly kind: 'link'
@@ -55,7 +58,7 @@ function route(packet: Buffer, atMs: number): void {
   const receiver = attachments.get(packet.readUInt32BE(IPV4_DESTINATION_OFFSET))
   const link = receiver?.linksBySource.get(packet.readUInt32BE(IPV4_SOURCE_OFFSET))
   if (link === undefined) receiver?.down.send(packet, atMs)
-  else link.send(packet, atMs, Math.random())
+  else link.send(packet, atMs, Math.random)
 }
 
 function writePacket(fd: number, packet: Buffer): void {
@@ -93,6 +96,12 @@ function attach({ fd, address, up, down }: AttachMessage): void {
   attachments.set(address, { fd, up: new Line(up), down: new Line(down), linksBySource: new Map() })
 }
 
+function setLines({ address, up, down }: LinesMessage): void {
+  const attachment = attachments.get(address)!
+  attachment.up.options = up
+  attachment.down.options = down
+}
+
 function setLink({ from, to, fault }: LinkMessage): void {
   const { linksBySource } = attachments.get(to)!
   if (!linksBySource.has(from)) linksBySource.set(from, new Link())
@@ -102,8 +111,13 @@ function setLink({ from, to, fault }: LinkMessage): void {
 // On Linux, this applies only to the calling thread. Busy clients must not delay the network.
 setPriority(-10)
 for (;;) {
-  const message = receiveMessageOnPort(parentPort!)?.message as AttachMessage | LinkMessage | undefined
+  const message = receiveMessageOnPort(parentPort!)?.message as
+    | AttachMessage
+    | LinesMessage
+    | LinkMessage
+    | undefined
   if (message === undefined) forwardOnce()
   else if (message.kind === 'attach') attach(message)
+  else if (message.kind === 'lines') setLines(message)
   else setLink(message)
 }

@@ -9,7 +9,8 @@ export type LineOptions = {
 }
 
 export class Line {
-  private readonly options: LineOptions
+  /** A change applies to the packets that are sent afterwards. */
+  options: LineOptions
   private readonly inTransit: { readonly packet: Buffer; readonly arrivesAtMs: number }[] = []
   private busyUntilMs = Number.NEGATIVE_INFINITY
 

@@ -4,6 +4,8 @@
 export type LinkFault = {
   /** One-way delay. A change also applies to the packets in transit, so packets stay in order. */
   readonly delayMs?: number
+  /** Each packet is delayed by up to this much more. It still does not overtake another. */
+  readonly jitterMs?: number
   readonly lossPercent?: number
   /** Larger IPv4 packets are dropped without an ICMP error. */
   readonly maxPacketBytes?: number
@@ -23,12 +25,12 @@ export class Link {
     return (this.inTransit[0]?.sentAtMs ?? Number.POSITIVE_INFINITY) + (this.fault.delayMs ?? 0)
   }
 
-  /** `random` is a random number in [0, 1). */
-  send(packet: Buffer, nowMs: number, random: number): void {
+  /** `random` returns a random number in [0, 1). */
+  send(packet: Buffer, nowMs: number, random: () => number): void {
     const { lossPercent = 0, maxPacketBytes = Number.POSITIVE_INFINITY, blockedPorts = [] } = this.fault
-    if (random * 100 < lossPercent || packet.length > maxPacketBytes) return
+    if (random() * 100 < lossPercent || packet.length > maxPacketBytes) return
     if (tcpPortsOf(packet).some((port) => blockedPorts.includes(port))) return
-    this.inTransit.push({ packet, sentAtMs: nowMs })
+    this.inTransit.push({ packet, sentAtMs: nowMs + random() * (this.fault.jitterMs ?? 0) })
   }
 
   /** Removes the packets that have arrived by `nowMs` and passes them to `receive`, in order. */

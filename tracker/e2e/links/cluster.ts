@@ -30,7 +30,7 @@ const JOIN_INTERVAL_MS = 100
 /** Once a second, each replica gets a burst of joins, whose append needs more than one full packet. */
 const [JOINS_PER_BURST, INTERVALS_PER_BURST] = [31, 10]
 /** Far above every bound, so that a failure shows by how much the bound was missed. */
-const GIVE_UP_AFTER_MS = 400_000
+export const GIVE_UP_AFTER_MS = 400_000
 /** A fault is observed for at least this long, because its effect can come late. */
 const MIN_OBSERVATION_MS = 10_000
 const POLL_INTERVAL_MS = 500
@@ -40,6 +40,7 @@ const REPORTED_STALL_MS = 1000
 export type ClusterOptions = {
   readonly name: string
   readonly folder: string
+  /** The hosts of the first three replicas, and any others that the scenario needs. */
   readonly hosts: readonly Host[]
   /** The clients' source address. */
   readonly source: string
@@ -53,12 +54,13 @@ export type Bounds = ReadonlyMap<Replica, number>
 
 export class Cluster {
   readonly replicas: Replicas
-  private readonly options: ClusterOptions
-  private readonly links: Links
+  readonly options: ClusterOptions
+  readonly links: Links
   private readonly history = new History(TORRENT_COUNT, leaseDurationMs(DEFAULT_KEEPALIVE_MS))
   /** Each replica has its own client, because a replica that is unserved may give out no connection ID. */
   private readonly clients: { target: ReplicaEndpoint; client: ClusterClient; joins: Join[] }[] = []
-  private readonly violations: string[] = []
+  /** The missed bounds. They fail the scenario when it has ended. */
+  readonly violations: string[] = []
   private joinTimer: NodeJS.Timeout | undefined
 
   constructor(options: ClusterOptions) {
@@ -76,7 +78,7 @@ export class Cluster {
     try {
       await this.start()
       await scenario()
-      this.links.setFault({}, [])
+      this.links.setTopology({})
       clearInterval(this.joinTimer)
       await replicas.waitUntilServing()
       for (const { client, target } of clients) await client.waitForOutstanding([target.name])
@@ -167,27 +169,39 @@ export class Cluster {
   /** Prints each replica's events, which explain its elections. Its log does not have them. */
   private async printEvents(): Promise<void> {
     const { replicas, options } = this
-    for (const { name, address, controlPort } of replicas.all) {
-      const flags = toFlags({
-        'control-host': address,
-        'control-port': controlPort,
-        'network-key-file': replicas.keyFile,
-      })
-      const events = await runSkep(['ctl', 'events', ...flags]).catch((error: Error) => error.message)
-      print(`${options.name}: events of ${name}\n${events}`)
+    for (const replica of replicas.all) {
+      const events = await this.runCtl(replica, ['events']).catch((error: Error) => error.message)
+      print(`${options.name}: events of ${replica.name}\n${events}`)
     }
+  }
+
+  /** Runs `skep ctl` against a replica, and returns its output. From a `host`, it uses the cluster's links. */
+  runCtl({ address, controlPort }: Replica, args: readonly string[], host?: Host): Promise<string> {
+    const flags = toFlags({
+      'control-host': address,
+      'control-port': controlPort,
+      'network-key-file': this.replicas.keyFile,
+    })
+    return runSkep(['ctl', ...args, ...flags], { commandPrefix: host?.enter, tree: this.options.tree })
+  }
+
+  /** Makes a client join continuously at a replica that serves. */
+  async addClient(replica: Replica): Promise<void> {
+    const target = this.replicas.targets().find(({ name }) => name === replica.name)!
+    const client = new ClusterClient(this.history, 0)
+    await client.open([this.options.source])
+    await client.connect(target).catch((error: Error) => {
+      client.close()
+      throw error
+    })
+    this.clients.push({ target, client, joins: [] })
   }
 
   private async start(): Promise<void> {
     const { replicas } = this
     replicas.bootstrap(REPLICA_COUNT)
     await replicas.waitUntilServing()
-    for (const target of replicas.targets()) {
-      const client = new ClusterClient(this.history, 0)
-      this.clients.push({ target, client, joins: [] })
-      await client.open([this.options.source])
-      await client.connect(target)
-    }
+    for (const replica of replicas.all) await this.addClient(replica)
     replicas.watchHealth()
     this.startJoins()
     // The transfer to the highest ID must not coincide with the first fault.
@@ -215,8 +229,9 @@ export class Cluster {
     }, JOIN_INTERVAL_MS)
   }
 
-  private serviceOf({ name }: Replica, { startMs }: Pick<Phase, 'startMs'>): Service {
-    const { joins } = this.clients.find(({ target }) => target.name === name)!
+  /** Returns how a replica has served since the start of a phase. */
+  serviceOf({ name }: Replica, { startMs }: Pick<Phase, 'startMs'>): Service {
+    const joins = this.clients.find(({ target }) => target.name === name)?.joins ?? []
     return measureService(joins, startMs, performance.now())
   }
 
@@ -226,6 +241,6 @@ export class Cluster {
   }
 }
 
-function formatSeconds(ms: number): string {
+export function formatSeconds(ms: number): string {
   return Number.isFinite(ms) ? `${(ms / 1000).toFixed(1)} s` : 'never'
 }
