@@ -60,7 +60,7 @@ export function backupWarningsOf({ missingShards, isForced }: BackupHeader): str
 export async function* encodeBackup(
   header: BackupHeader,
   chunks: AsyncIterable<BackupChunk | null> | Iterable<BackupChunk | null>,
-): AsyncGenerator<Uint8Array> {
+): AsyncGenerator<Uint8Array, undefined> {
   const sha = createHash('sha256')
   const hashed = (...parts: ArrayBufferView[]): Uint8Array => {
     const piece = Buffer.concat(parts.map(toBytes))

@@ -1,12 +1,13 @@
-// Streams backup files to the main thread, which pulls pieces at the client's pace. Each piece is read from
-// the live table between log entries. The number of concurrent backups is limited, and idle ones are
-// abandoned.
+// Streams backup files to the main thread, which pulls pieces at the client's pace, or at the pacer's if
+// that is slower. Each chunk is read from the live table between log entries. The number of concurrent
+// backups is limited, and idle ones are abandoned.
 //
 // Every backup starts here, and only while the replica serves. Its lease proves that the table has all
 // changes that were acknowledged a lease ago. Any other replica may lack new passkeys, or still have revoked
 // ones.
 
 import { randomUUID } from 'node:crypto'
+import type { BulkProgress } from '../consensus/bulk/pacer.ts'
 import { backupHeaderOf, exportBackup } from '../swarm/backup/export.ts'
 import type { SwarmMachine } from '../swarm/machine/machine.ts'
 import { ALL_SLOTS } from '../swarm/slots/ring/ring.ts'
@@ -22,8 +23,12 @@ const MAX_CONCURRENT_BACKUPS = 2
 const BACKUP_IDLE_TIMEOUT_MS = 60_000
 
 type OpenBackup = {
-  readonly fileChunks: AsyncGenerator<Uint8Array>
+  readonly fileChunks: AsyncGenerator<Uint8Array, undefined>
   readonly isForced: boolean
+  /** Null if the backup stays on this machine. */
+  readonly progress: BulkProgress | null
+  /** The rest of the current chunk. */
+  unsent: Uint8Array
   lastReadAtMs: number
 }
 
@@ -39,7 +44,11 @@ export class BackupStreams {
    * Starts a backup. Returns null if the replica is not serving, unless the backup is forced. Throws if there
    * is no data or too many backups are running.
    */
-  startBackup({ includeCredentials = false, force: isForced = false }: BackupRequest): StartedBackup | null {
+  startBackup({
+    includeCredentials = false,
+    force: isForced = false,
+    recipient,
+  }: BackupRequest): StartedBackup | null {
     const nowMs = this.components.clock.now()
     if (!isForced && !this.hasCurrentTable(nowMs)) return null
     this.closeIdleBackups(nowMs)
@@ -47,17 +56,25 @@ export class BackupStreams {
       throw new Error(
         `the maximum of ${MAX_CONCURRENT_BACKUPS} backups is already in progress: try again later`,
       )
-    const { swarmTable, swarmMachine, member } = this.components
+    const { swarmTable, swarmMachine, member, bulkPacer } = this.components
     if (swarmMachine.generation === null || swarmTable.clusterId === '')
       throw new Error('there is no data to back up yet')
     const header = backupHeaderOf(swarmTable, member.replica.appliedIndex, includeCredentials)
     const fileChunks = encodeBackup({ ...header, isForced }, readLiveTable(swarmMachine, includeCredentials))
     const id = randomUUID()
-    this.openBackups.set(id, { fileChunks, isForced, lastReadAtMs: nowMs })
-    return { id, totalBytes: swarmTable.bytesInUse }
+    const totalBytes = swarmTable.bytesInUse
+    const progress = recipient === undefined ? null : bulkPacer.start('backup', recipient, totalBytes)
+    this.openBackups.set(id, {
+      fileChunks,
+      isForced,
+      progress,
+      unsent: new Uint8Array(),
+      lastReadAtMs: nowMs,
+    })
+    return { id, totalBytes }
   }
 
-  /** Returns the next chunk, or null at the end. Rejects if the replica has stopped serving. */
+  /** Returns the next piece, or null at the end. Rejects if the replica has stopped serving. */
   async readNextChunk(id: string): Promise<Uint8Array | null> {
     const backup = this.openBackups.get(id)
     if (backup === undefined) throw new Error('the backup was canceled because the client stopped reading it')
@@ -66,13 +83,21 @@ export class BackupStreams {
     // An election is tolerated, so that it does not waste a long download.
     if (!backup.isForced && !this.hasCurrentTable(nowMs) && !isServingOrWaiting(this.components, nowMs))
       throw new Error('the replica stopped serving during the backup; try again at a replica that is serving')
-    const { done, value } = await backup.fileChunks.next()
-    if (done !== true) return value
-    this.endBackup(id)
-    return null
+    const chunk = backup.unsent.length > 0 ? backup.unsent : (await backup.fileChunks.next()).value
+    if (chunk === undefined) this.endBackup(id)
+    if (chunk === undefined || backup.progress === null) return chunk ?? null
+    const { bulkPacer } = this.components
+    // A copy, because a message to the main thread would clone the whole buffer of a view.
+    const piece = Uint8Array.prototype.slice.call(chunk, 0, bulkPacer.pieceBytes)
+    backup.unsent = chunk.subarray(piece.length)
+    await bulkPacer.admit(piece.length)
+    backup.progress.bytes += piece.length
+    return piece
   }
 
   endBackup(id: string): void {
+    const progress = this.openBackups.get(id)?.progress
+    if (progress) this.components.bulkPacer.end(progress)
     this.openBackups.delete(id)
   }
 

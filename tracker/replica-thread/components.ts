@@ -3,6 +3,7 @@
 // on these components instead of on the main loop, which is in main-loop.ts.
 
 import type { ConfState, Entry } from '@skep/raft'
+import { BulkPacer } from '../consensus/bulk/pacer.ts'
 import {
   memberIdsOf,
   REMOVED_FROM_CLUSTER_MESSAGE,
@@ -71,6 +72,7 @@ type StateComponents = ReplicaStartupResources & {
   readonly changeFeed: RingFeed
   readonly statusReports: MemberReports
   readonly incarnations: IncarnationRegistry
+  readonly bulkPacer: BulkPacer
 }
 
 type MemberComponents = StateComponents & ReturnType<typeof createRaftMember>
@@ -143,6 +145,11 @@ export async function createComponents(
     changeFeed,
     statusReports,
     incarnations,
+    bulkPacer: new BulkPacer({
+      now: clock.now,
+      pause: clock.pause,
+      pingMembers: () => network?.transport.pingMembers() ?? [],
+    }),
   }
   const parts: MemberComponents = { ...base, ...createRaftMember(base) }
   const { member } = parts
@@ -288,7 +295,7 @@ function createMembershipController(parts: MemberComponents): MembershipControll
 }
 
 function createSnapshotTransfers(
-  { options, clock, log, roster, emitToMainThread, mainLoopCallbacks: loop }: StateComponents,
+  { options, clock, log, roster, bulkPacer, emitToMainThread, mainLoopCallbacks: loop }: StateComponents,
   network: Network,
   member: Member<PendingRingBatch>,
 ): SnapshotTransfers {
@@ -297,6 +304,7 @@ function createSnapshotTransfers(
     log,
     transport: network.transport,
     now: clock.now,
+    pacer: bulkPacer,
     partBytes: options.snapshotPartBytes,
     yieldToEventLoop: () => clock.pause(0),
     reportResultToRaft: (to, ok) => loop.runAndWakeLoop(() => member.reportSnapshotResult(to, ok)),
@@ -363,6 +371,7 @@ export function routeNetworkEvents(parts: ReplicaComponents, network: Network): 
       if (rejection.final === true)
         mainLoopCallbacks.runAndWakeLoop(() => member.stopAsDuplicateOrStale(rejection.message))
     },
+    onPong: (id, sentAtMs) => parts.bulkPacer.addPong(id, sentAtMs),
     onStreamBegin: (begin) => parts.snapshotTransfers!.receiver.acceptSnapshotStream(begin),
     onQuery: (query) => parts.membershipController.handleQuery(query),
     isLogReplayDone: () => replica.appliedIndex >= lastIndex,

@@ -35,6 +35,7 @@ type NetworkEventHandler = Pick<
   | 'rejectionForHello'
   | 'onMemberStarted'
   | 'onRejectedByMember'
+  | 'onPong'
   | 'onStreamBegin'
   | 'onQuery'
 > & {
@@ -135,6 +136,7 @@ export class Network {
       onMemberStarted: (member, incarnation) => this.handler?.onMemberStarted(member, incarnation),
       onRejectedByMember: (member, rejection) => this.handler?.onRejectedByMember(member, rejection),
       onConnectionStateChanged: () => {},
+      onPong: (member, sentAtMs) => this.handler?.onPong(member, sentAtMs),
       onIncomingRejected: () => {},
       onStreamBegin: (begin) => this.handler?.onStreamBegin(begin) ?? NOT_A_MEMBER_YET_REJECTION,
       onQuery: (query) => this.handler?.onQuery(query) ?? handleBootstrapQuery(query),

@@ -61,6 +61,7 @@ export function createShardController(
       (await mainLoopCallbacks.runAndWakeLoop(() => proposeEntry(components, shutdown, entry))) ===
       'committed',
     call: sendCallsOver(shardNetwork.channels),
+    bulkPacer: components.bulkPacer,
     nowMs: monotonicMs,
     pause: (ms) => (ms === 0 ? setImmediate() : setTimeout(ms, undefined, { ref: false })),
     randomKey: () => [...toWords(randomBytes(16))],

@@ -57,6 +57,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     draining: parts.statusReports.draining,
     removalReason,
     snapshotTransfers: parts.snapshotTransfers?.status(nowMs) ?? [],
+    otherTransfers: parts.bulkPacer.status(),
     membersWithNewAddress: (parts.network?.changedMemberAddresses() ?? []).map(({ id, address }) => ({
       name: parts.roster.nameOf(id),
       address,

@@ -61,6 +61,10 @@ export class SimulatedSnapshotStreams {
     return streams.open(head, totalBytes)
   }
 
+  hasAcceptedStreamTo(member: number): boolean {
+    return this.outgoingByMemberId.get(member)?.hasAcceptedStream === true
+  }
+
   /** Handles a stream frame or acknowledgement. `bytes` is the whole encoded frame. */
   receive(frame: Frame, bytes: Uint8Array): void {
     if (frame.kind === STREAM_ACK_FRAME) this.outgoingByMemberId.get(frame.from)?.handleAck(frame)
@@ -79,7 +83,7 @@ export class SimulatedSnapshotStreams {
           return sent
         },
         flush: () => {},
-        waitUntilQueueBelow: () => Promise.resolve(),
+        flushInPieces: async () => {},
       })
       incoming = {
         streams: new IncomingStreams(writer, ackSink, member, onIncomingStream),

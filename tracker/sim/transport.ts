@@ -14,6 +14,8 @@ import {
   HEADER_BYTES,
   KEEPALIVE_FRAME,
   MAX_FRAME_BYTES,
+  PING_FRAME,
+  PONG_FRAME,
   PROBE_FRAME,
   RAFT_MESSAGE_FRAME,
   type RaftHeaderFields,
@@ -34,6 +36,7 @@ import {
   type OutgoingStream,
   type Peer,
   type PeerStatus,
+  type Split,
   type TransportCallbacks,
 } from '../consensus/transport/frames/types.ts'
 import type { StreamConnection } from '../consensus/transport/stream.ts'
@@ -60,7 +63,10 @@ type AdmittedMemberProcess = {
 }
 type SentFrame = Frame & { readonly sender: LocalIdentity; readonly senderStartCount: number } & FrameContent
 type FrameContent =
-  | { readonly kind: 'frame'; readonly bytes: Uint8Array }
+  /** `bytes` are the last piece of `wholeBytes`, if the frame is sent in pieces. */
+  | { readonly kind: 'frame'; readonly bytes: Uint8Array; readonly wholeBytes?: Uint8Array }
+  /** An earlier piece of a frame, which only takes its time on the line. */
+  | { readonly kind: 'piece'; readonly bytes: Uint8Array }
   | {
       readonly kind: 'refused'
       readonly rejection: Rejection
@@ -117,6 +123,8 @@ export class SimulatedTransport implements ReplicaTransport {
   /** The admitted process of each other member, by member ID. */
   private readonly admittedProcessByMemberId = new Map<number, AdmittedMemberProcess>()
   private readonly answerCallbacksByQueryId = new Map<number, (answer: Uint8Array) => void>()
+  /** The stream chunk that is being sent in pieces, and the frames behind it, by member ID. */
+  private readonly heldBulkFrames = new Map<number, SentFrame[]>()
   private sentQueryCount = 0
 
   // The parts of the TCP transport that are not simulated.
@@ -206,7 +214,20 @@ export class SimulatedTransport implements ReplicaTransport {
   }
 
   sendProbe(to: number, channel: Channel, body: Uint8Array): void {
+    if (channel === BULK_CHANNEL && this.snapshotStreams.hasAcceptedStreamTo(to)) return
     this.sendFrameWithRaftState(channel === CONTROL_CHANNEL ? null : channel, PROBE_FRAME, to, body)
+  }
+
+  pingMembers(): number[] {
+    const nowMs = this.environment.clock.now()
+    return [...this.nodesById.keys()].filter((id) => {
+      // A silent or closed connection would be down.
+      const admitted = this.admittedProcessByMemberId.get(id)
+      if (!admitted || admitted.hasExited || nowMs - admitted.lastContactMs > SILENT_PROCESS_DEAD_AFTER_MS)
+        return false
+      const sink = this.frameSinkToMember(id, null)
+      return sink !== null && this.frameWriter.writeWithoutRaftState(sink, PING_FRAME, id)
+    })
   }
 
   flush(): void {
@@ -240,7 +261,7 @@ export class SimulatedTransport implements ReplicaTransport {
     if (!this.isListening || sent.senderStartCount < (this.latestStartCountByNode.get(from) ?? 0)) return
     switch (sent.kind) {
       case 'frame':
-        if (this.runAdmissionCheck(from, sent)) this.decodeFrames(sent.bytes)
+        if (this.runAdmissionCheck(from, sent)) this.decodeFrames(sent.wholeBytes ?? sent.bytes)
         break
       case 'refused':
         // The sender has rejected this member's connection, so the snapshot streams between the two end.
@@ -353,7 +374,12 @@ export class SimulatedTransport implements ReplicaTransport {
         ? Number.NEGATIVE_INFINITY
         : frameTimestampClock.toLocalTimeMs(frame.echoedTimestampUs, environment.clock.now())
     if (isStreamFrameKind(frame.kind)) this.snapshotStreams.receive(frame, bytes)
-    else {
+    else if (frame.kind === PING_FRAME) {
+      const sink = this.frameSinkToMember(frame.from, null)
+      if (sink !== null) this.frameWriter.writePong(sink, frame.from, frame.senderTimestampUs)
+    } else if (frame.kind === PONG_FRAME) {
+      if (Number.isFinite(frame.echoedLocalTimeMs)) this.callbacks.onPong(frame.from, frame.echoedLocalTimeMs)
+    } else {
       this.callbacks.onFrame(frame)
       this.callbacks.onReadFinished()
     }
@@ -386,7 +412,7 @@ export class SimulatedTransport implements ReplicaTransport {
         const traceFields = traceFieldsOfFrame(head.kind, stamp.term, body, prefix)
         const sender = this.frameWriter.localIdentity
         const senderStartCount = environment.startCount
-        environment.send(to, {
+        const frame = {
           sender,
           senderStartCount,
           kind: 'frame',
@@ -395,12 +421,33 @@ export class SimulatedTransport implements ReplicaTransport {
           channel,
           tcpChannel: channel ?? channelOfRaftMessage(traceFields[0]),
           sizeBytes: sizeUnderRealLoad(head.kind, traceFields[0], bytes),
-        } as SentFrame)
+        } as SentFrame
+        const held = channel === BULK_CHANNEL && this.heldBulkFrames.get(toId)
+        if (held) held.push(frame)
+        else if (head.kind === STREAM_CHUNK_FRAME) this.heldBulkFrames.set(toId, [frame])
+        else environment.send(to, frame)
         return true
       },
       flush: () => {},
-      waitUntilQueueBelow: () => Promise.resolve(),
+      flushInPieces: (split) => this.sendHeldFrames(toId, to, split),
     }
+  }
+
+  private async sendHeldFrames(toId: number, to: number, split: Split): Promise<void> {
+    const held = this.heldBulkFrames.get(toId)!
+    const chunk = held.findLast(({ traceFields }) => traceFields[3] === 1) as SentFrame & {
+      bytes: Uint8Array
+    }
+    let left = chunk.bytes.length
+    for await (const bytes of split(chunk.bytes)) {
+      // The connection has broken, or the chunk of an earlier stream has taken this one along.
+      if (this.heldBulkFrames.get(toId) !== held) return
+      left -= bytes.length
+      if (left > 0) this.environment.send(to, { ...chunk, kind: 'piece', bytes } as SentFrame)
+      else Object.assign(chunk, { bytes, wholeBytes: chunk.bytes })
+    }
+    this.heldBulkFrames.delete(toId)
+    for (const frame of held) this.environment.send(to, frame)
   }
 
   /** Returns the node at a member's registered address, or the one at its alternative if only that works. */
@@ -434,7 +481,9 @@ export class SimulatedTransport implements ReplicaTransport {
     const id = this.memberIdsByNode.get(member) ?? 0
     const admitted = this.admittedProcessByMemberId.get(id)
     if (admitted?.nodeNumber === member) admitted.mustRedial = true
-    if (channel === BULK_CHANNEL) this.snapshotStreams.onConnectionBroken(id)
+    if (channel !== BULK_CHANNEL) return
+    this.heldBulkFrames.delete(id)
+    this.snapshotStreams.onConnectionBroken(id)
   }
 
   /** Called when a broken connection is reestablished. */
@@ -481,6 +530,7 @@ function traceFieldsOfFrame(
   if (kind === BATCH_FRAME) return [BATCH_TRACE_TYPE, term, prefix.length + body.length, 0]
   if (kind === BATCH_REJECT_FRAME) return [BATCH_NOTICE_TRACE_TYPE, term, 0, 0]
   if (kind === KEEPALIVE_FRAME) return [KEEPALIVE_TRACE_TYPE, term, 0, 0]
+  if (kind === PING_FRAME || kind === PONG_FRAME) return [PING_TRACE_TYPE, 0, 0, 0]
   if (kind === PROBE_FRAME) return [PROBE_TRACE_TYPE, term, 0, 0]
   if (isStreamFrameKind(kind))
     return [

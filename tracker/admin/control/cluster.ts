@@ -178,7 +178,7 @@ async function* backupMessages(
       Code.PermissionDenied,
     )
   try {
-    const { totalBytes, chunks } = await member.replica.startBackup(request)
+    const { totalBytes, chunks } = await member.replica.startBackup({ ...request, recipient: name })
     for await (const chunk of chunks) yield { chunk, totalBytes: BigInt(totalBytes) }
   } catch (error) {
     throw ConnectError.from(error, Code.Unavailable)

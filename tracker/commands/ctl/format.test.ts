@@ -64,3 +64,18 @@ test("the status shows this replica's link to each member", () => {
     'r3 (ID 4), learner, link good, round trip 0.3 ms',
   ])
 })
+
+test('the status shows the progress and rate of each transfer', () => {
+  const progress = { bytes: 1n << 20n, totalBytes: 4n << 20n, bytesPerSecond: 1 << 19, secondsLeft: 6 }
+  const transfers = [
+    { ...progress, memberId: 2n },
+    { ...progress, kind: 'backup', recipient: 'nightly', outgoing: true },
+    { ...progress, kind: 'migration', recipient: 'shard 1', outgoing: true },
+  ]
+  const status = create(StatusResponseSchema, { raft: { members: [{ id: 2n, name: 'r1' }], transfers } })
+  assert.deepEqual(formatStatusTable(status, healthOf()).match(/(?<=^transfer +)\S.*/gm), [
+    'snapshot from r1, 25 % of 4.0 MiB, 512.0 KiB/s, 6 s left',
+    'backup to nightly, 25 % of 4.0 MiB, 512.0 KiB/s, 6 s left',
+    'migration to shard 1, 25 % of 4.0 MiB, 512.0 KiB/s, 6 s left',
+  ])
+})

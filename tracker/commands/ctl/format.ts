@@ -103,6 +103,7 @@ export function formatStatusTable(
         ...describeMember(member, raft?.leaderId ?? 0n, self && linkFrom(self, member)),
       ].join(', '),
     ]),
+    ...describeTransfers(raft).map((text) => ['transfer', text]),
     ...announceTierRows({ raft, publicUrls, udpOnly }, announcePortsOf({ udpPort, httpPort, httpsOnly })),
   )
   return formatColumns(rows)
@@ -184,7 +185,7 @@ const MEMBER_COLUMN_TITLES = [
  * not know. For example, only the leader knows the lag.
  */
 export function formatMembersTable({ raft, warnings }: StatusResponse): string {
-  const { members = [], leaderId = 0n, transfers = [], pendingReason = '' } = raft ?? {}
+  const { members = [], leaderId = 0n, pendingReason = '' } = raft ?? {}
   const isLeader = members.some((m) => m.self && m.id === leaderId)
   // A follower shows `-` instead of `never`, because followers have no direct contact with each other.
   const lastContact = (m: Member): string =>
@@ -208,7 +209,6 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
     m.version || '-',
     String(m.id),
   ])
-  const name = (id: bigint): string => members.find((m) => m.id === id)?.name ?? String(id)
   const lines = [
     formatColumns([MEMBER_COLUMN_TITLES, ...rows]),
     ...members
@@ -217,12 +217,7 @@ export function formatMembersTable({ raft, warnings }: StatusResponse): string {
     ...(leaderId === 0n ? ['The cluster has no leader.'] : []),
     ...(raft?.joint ? ['A membership change is in progress (joint consensus).'] : []),
     ...(pendingReason === '' ? [] : [`Pending: ${pendingReason}`]),
-    ...transfers.map(
-      (t) =>
-        `${t.outgoing ? 'Sending a snapshot to' : 'Receiving a snapshot from'} ${name(t.memberId)}: ${formatTransferProgress(t.bytes, t.totalBytes)}, ` +
-        `${formatSize(BigInt(Math.round(t.bytesPerSecond)))}/s` +
-        (t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`),
-    ),
+    ...describeTransfers(raft).map((text) => `Transfer: ${text}`),
     ...warnings.map((warning) => `Warning: ${warning}`),
     ...(members.length > 1 ? ['', formatLinkMatrix(sorted), ...describeLinkFaults(sorted)] : []),
   ]
@@ -260,10 +255,18 @@ function describeLinkFaults(members: readonly Member[]): string[] {
   })
 }
 
-function formatTransferProgress(bytes: bigint, total: bigint): string {
-  return total === 0n
-    ? formatSize(bytes)
-    : `${Math.floor(Number((bytes * 100n) / total))} % of ${formatSize(total)}`
+/** Returns a line with the progress and rate of each snapshot, backup and migration. */
+function describeTransfers(raft: StatusResponse['raft']): string[] {
+  return (raft?.transfers ?? []).map((t) => {
+    const otherEnd = t.recipient || (raft!.members.find(({ id }) => id === t.memberId)?.name ?? t.memberId)
+    const done =
+      t.totalBytes === 0n
+        ? formatSize(t.bytes)
+        : `${(t.bytes * 100n) / t.totalBytes} % of ${formatSize(t.totalBytes)}`
+    const rate = formatSize(BigInt(Math.round(t.bytesPerSecond)))
+    const left = t.secondsLeft === undefined ? '' : `, ${Math.ceil(t.secondsLeft)} s left`
+    return `${t.kind || 'snapshot'} ${t.outgoing ? 'to' : 'from'} ${otherEnd}, ${done}, ${rate}/s${left}`
+  })
 }
 
 /** Prints one update of a live view: a line of JSON, or text that replaces the terminal's contents. */

@@ -4,6 +4,7 @@
 // unchanged.
 
 import { errorMessageOf } from '@skep/runtime/error-message.ts'
+import { transferProgress } from '../bulk/progress.ts'
 import type { LogStore, SnapshotRecord, SnapshotWriter } from '../log/log.ts'
 import type { Rejection } from '../transport/frames/frame-body.ts'
 import type { StreamBegin, StreamSink } from '../transport/frames/types.ts'
@@ -13,7 +14,6 @@ import {
   NO_DATA_NEEDED_PART_NUMBER,
   SNAPSHOT_PART_BYTES,
   type TransferStatus,
-  transferProgress,
   verifyAndUnpackPart,
 } from './transfer.ts'
 
@@ -25,7 +25,10 @@ const MAX_PARTS_AWAITING_DISK_WRITE = 8
 /** An unfinished snapshot is deleted if no stream resumes it for this long. */
 const PARTIAL_SNAPSHOT_TTL_MS = 10 * 60_000
 
-/** A snapshot counts as arriving for this long after each part. */
+/**
+ * A snapshot counts as arriving for this long after the start of its stream, and after each part. That
+ * includes the last part, because the stream's connection is only probed again once the file is durable.
+ */
 const MAX_PART_GAP_MS = 5000
 
 export type TransferReceiverOptions = {
@@ -89,6 +92,8 @@ export class TransferReceiver {
   private partBufferPool = new BufferPool()
   /** Serializes all disk access, so that an old stream's last write cannot overlap a new stream's first. */
   private lastDiskOperation: Promise<void> = Promise.resolve()
+  /** The sender of the latest stream, or 0 if that has broken. */
+  private senderId = 0
   private lastPartAtMs = Number.NEGATIVE_INFINITY
   receivedSnapshotCount = 0
   lastError = ''
@@ -140,6 +145,8 @@ export class TransferReceiver {
     p.bytesInCurrentAttempt = 0
     p.attemptStartedAtMs = nowMs
     this.partialSnapshot = p
+    this.senderId = begin.from
+    this.lastPartAtMs = nowMs
     return this.createSink(p, message)
   }
 
@@ -160,6 +167,7 @@ export class TransferReceiver {
       onStreamBroken: (reason) => {
         if (p.activeStreamToken !== owner) return
         p.activeStreamToken = null
+        this.senderId = 0
         this.lastError = reason
       },
     }
@@ -177,10 +185,7 @@ export class TransferReceiver {
 
   /** Returns the member whose snapshot is arriving, or 0 if there is none or its stream is stuck. */
   currentSenderId(): number {
-    const p = this.partialSnapshot
-    return p?.activeStreamToken && this.options.now() - this.lastPartAtMs < MAX_PART_GAP_MS
-      ? p.senderMemberId
-      : 0
+    return this.options.now() - this.lastPartAtMs < MAX_PART_GAP_MS ? this.senderId : 0
   }
 
   /** Returns the time at which the partly received snapshot may expire, or Infinity if there is none. */
@@ -213,8 +218,6 @@ export class TransferReceiver {
         direction: 'from',
         snapshotIndex: record.index,
         state: p.activeStreamToken === null ? 'waiting' : bytes >= record.bytes ? 'finishing' : 'moving',
-        bytes,
-        totalBytes: record.bytes,
         ...transferProgress(bytes, record.bytes, p.bytesInCurrentAttempt, p.attemptStartedAtMs, nowMs),
         lastError: this.lastError,
       },

@@ -1,8 +1,9 @@
-// The sending side of a snapshot transfer. Reads the snapshot file and streams it in parts, yielding to the
-// event loop after each one and respecting backpressure. transfer.ts schedules the attempts, and each outcome
-// is reported to Raft. A snapshot that has been replaced is not sent.
+// The sending side of a snapshot transfer. Reads the snapshot file and streams it in parts, at the rate
+// that the pacer allows. transfer.ts schedules the attempts, and each outcome is reported to Raft. A snapshot
+// that has been replaced is not sent.
 
 import { errorMessageOf } from '@skep/runtime/error-message.ts'
+import type { BulkPacer } from '../bulk/pacer.ts'
 import type { LogStore } from '../log/log.ts'
 import { LogDamaged } from '../log/log.ts'
 import type { ClusterTransport, OutgoingStream } from '../transport/frames/types.ts'
@@ -27,6 +28,7 @@ const LOG_RETENTION_AFTER_SEND_MS = 30_000
 export type TransferSenderOptions = {
   readonly log: LogStore
   readonly transport: Pick<ClusterTransport, 'openStream'>
+  readonly pacer: BulkPacer
   readonly now: () => number
   /** Yields to other work: `setImmediate` in production, the next event in the simulator. */
   readonly yieldToEventLoop: () => Promise<void>
@@ -133,6 +135,8 @@ export class TransferSender {
   /** Streams the snapshot. Returns false if the transfer was canceled or superseded. */
   private async streamParts(s: OutgoingSnapshot, out: OutgoingStream): Promise<boolean> {
     const first = await out.firstNeededChunk
+    const { pacer } = this.options
+    pacer.restart()
     let number = 0
     if (first !== NO_DATA_NEEDED_PART_NUMBER)
       for await (const part of packChunksIntoParts(
@@ -141,9 +145,7 @@ export class TransferSender {
       )) {
         if (!this.sendSchedule.isTransferStillActive(s)) return false
         const isNew = number++ >= first
-        if (isNew) {
-          await out.write(part)
-        }
+        if (isNew) await out.write(part, (bytes) => pacer.split(bytes))
         this.sendSchedule.recordProgress(s, part.byteLength, isNew)
         await this.options.yieldToEventLoop()
       }

@@ -29,7 +29,6 @@ import {
   packChunksIntoParts,
   SendSchedule,
   SNAPSHOT_PART_BYTES,
-  transferProgress,
   verifyAndUnpackPart,
 } from './transfer.ts'
 
@@ -79,7 +78,7 @@ test('a snapshot arrives complete with its MsgSnap, and success is reported to R
   assert.equal(w.activeLogRetentionCount, 0)
 })
 
-test('a snapshot counts as arriving only while its parts keep coming', async () => {
+test('a snapshot counts as arriving only while its stream is new or its parts keep coming', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(20, 200))
   const senderIds: number[] = []
   w.beforePartDelivery = async () => {
@@ -87,7 +86,7 @@ test('a snapshot counts as arriving only while its parts keep coming', async () 
     senderIds.push(w.receiver.currentSenderId())
   }
   await runTransfer(w)
-  assert.deepEqual(senderIds, [0, 1, 0, 1, 1])
+  assert.deepEqual(senderIds, [1, 1, 0, 1, 1])
 })
 
 test('a broken snapshot stream resumes at the first part that the receiver lacks', async () => {
@@ -383,20 +382,6 @@ test('the entries after a snapshot that is being sent stay in the log, up to a s
   release()
   await write(200)
   assert.ok(w.replica.snapshots.snapshotsTakenCount > before)
-})
-
-test('transferProgress computes the percentage, rate and remaining time', () => {
-  assert.deepEqual(transferProgress(50, 200, 50, 1000, 2000), {
-    percentDone: 25,
-    bytesPerSecond: 50,
-    secondsLeft: 3,
-  })
-  assert.deepEqual(transferProgress(50, 200, 0, 1000, 1000), {
-    percentDone: 25,
-    bytesPerSecond: 0,
-    secondsLeft: null,
-  })
-  assert.equal(transferProgress(0, 0, 0, 0, 0).percentDone, 100)
 })
 
 test('malformed stream headers and snapshot parts yield an error message and never throw', async () => {

@@ -15,6 +15,7 @@ import { MSG_SNAP, messageInfo } from '@skep/raft/message.ts'
 import { backoffMs } from '@skep/wire/backoff.ts'
 import { count, encodeJson, text, tryDecodeJson } from '@skep/wire/json.ts'
 import * as v from 'valibot'
+import { type TransferProgress, transferProgress } from '../bulk/progress.ts'
 import type { SnapshotRecord } from '../log/log.ts'
 import { asBuffer } from '../log/record.ts'
 
@@ -148,41 +149,13 @@ export function verifyAndUnpackPart(
 }
 
 /** Progress of a transfer, for the status output. */
-export type TransferStatus = {
+export type TransferStatus = TransferProgress & {
   readonly otherMemberId: number
   readonly direction: 'to' | 'from'
   /** Index of the snapshot. */
   readonly snapshotIndex: number
   readonly state: 'waiting' | 'moving' | 'finishing'
-  readonly bytes: number
-  readonly totalBytes: number
-  /** Share of the snapshot that has been transferred, from 0 to 100. */
-  readonly percentDone: number
-  /** Transfer rate of the current attempt, or 0 if it is not known yet. */
-  readonly bytesPerSecond: number
-  /** Estimated remaining time, or null if it is unknown. */
-  readonly secondsLeft: number | null
   readonly lastError: string
-}
-
-/**
- * Computes percentage, rate and remaining time. `bytes` of `totalBytes` are transferred, `attemptBytes` of
- * them since `sinceMs`.
- */
-export function transferProgress(
-  bytes: number,
-  totalBytes: number,
-  attemptBytes: number,
-  sinceMs: number,
-  nowMs: number,
-): Pick<TransferStatus, 'percentDone' | 'bytesPerSecond' | 'secondsLeft'> {
-  const bytesPerSecond = nowMs > sinceMs && attemptBytes > 0 ? (attemptBytes * 1000) / (nowMs - sinceMs) : 0
-  const left = Math.max(0, totalBytes - bytes)
-  return {
-    percentDone: totalBytes === 0 ? 100 : Math.min(100, (bytes * 100) / totalBytes),
-    bytesPerSecond,
-    secondsLeft: bytesPerSecond === 0 ? null : left / bytesPerSecond,
-  }
 }
 
 /** An outgoing transfer of one snapshot to one member. */
@@ -332,8 +305,6 @@ export class SendSchedule {
       direction: 'to',
       snapshotIndex: s.record.index,
       state: s.state,
-      bytes: s.bytes,
-      totalBytes: s.record.bytes,
       ...transferProgress(
         s.bytes,
         s.record.bytes,

@@ -2,9 +2,11 @@
 // dialing and the accepting side use it.
 
 import type { Socket } from 'node:net'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { errorMessageOf } from '@skep/runtime/error-message.ts'
 import { type BaseHeaderFields, type Frame, MAX_BODY_BYTES, type RaftHeaderFields } from './frames/frame.ts'
 import { FrameDecoder } from './frames/frame-decoder.ts'
+import { type Split, unsplit } from './frames/types.ts'
 import { type CoalescedWrite, Outbox } from './outbox.ts'
 
 /** Maximum size of a body, and of the send queue, before the other side has identified itself. */
@@ -41,12 +43,6 @@ export type ConnectionEvents = {
   readonly onClosed: (reason: string) => void
 }
 
-type DrainWaiter = {
-  readonly thresholdBytes: number
-  readonly resolve: () => void
-  readonly reject: (e: Error) => void
-}
-
 export class FramedConnection {
   readonly socket: Socket
   counters = newTrafficCounters()
@@ -59,12 +55,12 @@ export class FramedConnection {
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
   private readonly events: ConnectionEvents
   private readonly now: () => number
-  private readonly delayedWrites: CoalescedWrite[] = []
-  private readonly drainWaiters: DrainWaiter[] = []
+  /** The writes that are delayed or split, and those behind them. Each starts when the previous one has ended. */
+  private slowWriteCount = 0
+  private lastSlowWrite = Promise.resolve()
   private isOpen = true
   private isFlushingBeforeClose = false
   private isSocketPaused = false
-  private closeReason = ''
 
   constructor(socket: Socket, now: () => number, events: ConnectionEvents) {
     this.socket = socket
@@ -108,36 +104,40 @@ export class FramedConnection {
 
   flush(): void {
     if (!this.isOpen) return
-    const batch = this.outbox.takeCoalescedWrite()
+    const batch = this.takeBatch()
     if (batch === null) return
-    if (this.injectedWriteDelayMs === 0 && this.delayedWrites.length === 0) this.write(batch)
-    else this.writeAfterInjectedDelay(batch)
+    if (this.injectedWriteDelayMs > 0 || this.slowWriteCount > 0) void this.writeSlowly(batch, unsplit)
+    else this.socket.write(batch.bytes, () => this.onWriteFinished(batch))
   }
 
-  private writeAfterInjectedDelay(batch: CoalescedWrite): void {
-    this.delayedWrites.push(batch)
-    setTimeout(() => {
-      const due = this.delayedWrites.shift()
-      if (due !== undefined && this.isOpen) this.write(due)
-    }, this.injectedWriteDelayMs)
+  /**
+   * Like `flush`, but writes the pieces that `split` yields, while later frames wait. Resolves when the socket
+   * has taken the last piece, or the connection has closed.
+   */
+  async flushInPieces(split: Split): Promise<void> {
+    const batch = this.takeBatch(Number.POSITIVE_INFINITY)
+    if (batch !== null) await this.writeSlowly(batch, split)
   }
 
-  /** Resolves when fewer than `bytes` are queued. Rejects if the connection closes. */
-  waitUntilQueueBelow(bytes: number): Promise<void> {
-    if (!this.isOpen) return Promise.reject(new Error(this.closeReason))
-    if (this.queuedBytes < bytes) return Promise.resolve()
-    return new Promise((resolve, reject) =>
-      this.drainWaiters.push({ thresholdBytes: bytes, resolve, reject }),
-    )
+  private writeSlowly(batch: CoalescedWrite, split: Split): Promise<void> {
+    const delay = this.injectedWriteDelayMs > 0 && sleep(this.injectedWriteDelayMs)
+    this.slowWriteCount++
+    return (this.lastSlowWrite = Promise.all([this.lastSlowWrite, delay]).then(async () => {
+      for await (const piece of split(batch.bytes)) {
+        if (!this.isOpen) return
+        await new Promise((resolve) => this.socket.write(piece, resolve))
+        this.lastWriteFinishedAtMs = this.now()
+      }
+      this.slowWriteCount--
+      this.onWriteFinished(batch)
+    }))
   }
 
   /** Closes the connection and discards queued frames. */
   close(reason: string): void {
     if (!this.isOpen) return
     this.isOpen = false
-    this.closeReason = reason
     this.socket.destroy()
-    for (const w of this.drainWaiters.splice(0)) w.reject(new Error(reason))
     this.events.onClosed(reason)
   }
 
@@ -149,19 +149,19 @@ export class FramedConnection {
     this.socket.end(() => this.close(reason))
   }
 
-  private write(batch: CoalescedWrite): void {
+  private takeBatch(maxUnflushedBytes?: number): CoalescedWrite | null {
+    const batch = this.outbox.takeCoalescedWrite(maxUnflushedBytes)
+    if (batch === null) return null
     this.counters.writes++
     this.counters.sentFrames += batch.frameCount
     this.counters.sentBytes += batch.bytes.length
-    this.socket.write(batch.bytes, () => {
-      this.outbox.onWriteFinished(batch)
-      this.lastWriteFinishedAtMs = this.now()
-      if (!this.isOpen) return
-      this.flush()
-      for (let i = this.drainWaiters.length - 1; i >= 0; i--)
-        if (this.queuedBytes < this.drainWaiters[i]!.thresholdBytes)
-          this.drainWaiters.splice(i, 1)[0]!.resolve()
-    })
+    return batch
+  }
+
+  private onWriteFinished(batch: CoalescedWrite): void {
+    this.outbox.onWriteFinished(batch)
+    this.lastWriteFinishedAtMs = this.now()
+    this.flush()
   }
 
   /** Handles input. Only the owner of a socket that emits no `data` events calls this. */

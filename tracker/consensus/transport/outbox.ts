@@ -58,8 +58,8 @@ export class Outbox {
    * Returns all queued frames as one write, or null if there are none or too much is in flight. Call
    * `onWriteFinished` when the write completes.
    */
-  takeCoalescedWrite(): CoalescedWrite | null {
-    if (this.frameCount === 0 || this.unflushedSocketBytes >= MAX_UNFLUSHED_SOCKET_BYTES) return null
+  takeCoalescedWrite(maxUnflushedBytes = MAX_UNFLUSHED_SOCKET_BYTES): CoalescedWrite | null {
+    if (this.frameCount === 0 || this.unflushedSocketBytes >= maxUnflushedBytes) return null
     const write = { bytes: this.buffer.subarray(0, this.bufferedBytes), frameCount: this.frameCount }
     this.unflushedSocketBytes += this.bufferedBytes
     this.bufferedBytes = 0

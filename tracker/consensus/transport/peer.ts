@@ -13,6 +13,7 @@ import {
   HELLO_FRAME,
   KEEPALIVE_FRAME,
   PING_FRAME,
+  PONG_FRAME,
   PROBE_FRAME,
   RAFT_MESSAGE_FRAME,
   STREAM_ACK_FRAME,
@@ -55,6 +56,8 @@ export type PeerOptions = Omit<
   'address' | 'maxQueuedBytes' | 'sendHello' | 'sendPing' | 'onUp' | 'onReplyFrame'
 > & {
   readonly frameWriter: FrameWriter
+  /** Called with the timestamp that a PONG frame on the control channel echoes. */
+  readonly onPong: (echoedTimestampUs: number) => void
   readonly onChannelUp: (channel: Channel) => void
   readonly onChannelDown: (channel: Channel, reason: string) => void
 }
@@ -146,7 +149,18 @@ export class PeerConnections {
   }
 
   sendProbe(channel: Channel, body: Uint8Array): void {
+    // Probes would collect behind each chunk, and then fill a narrow line at once. They do not count meanwhile.
+    if (channel === BULK_CHANNEL && this.outgoingStreams.hasAcceptedStream) return
     this.sendDroppableFrame(channel, PROBE_FRAME, body)
+  }
+
+  /** Pings the member on the control channel. Returns false if that is down. */
+  ping(): boolean {
+    const { connection } = this.links[CONTROL_CHANNEL]!
+    return (
+      connection !== null &&
+      this.options.frameWriter.writeWithoutRaftState(connection, PING_FRAME, this.peer.id)
+    )
   }
 
   /**
@@ -266,6 +280,8 @@ export class PeerConnections {
       return void this.options.frameWriter.writePong(connection, this.peer.id, frame.senderTimestampUs)
     this.maxClusterVersion = frame.maxClusterVersion
     if (frame.kind === STREAM_ACK_FRAME) this.outgoingStreams.handleAck(frame)
+    else if (frame.kind === PONG_FRAME && connection === this.links[CONTROL_CHANNEL]!.connection)
+      this.options.onPong(frame.echoedTimestampUs)
   }
 }
 

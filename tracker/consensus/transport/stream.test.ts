@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { MSG_HEARTBEAT } from '@skep/raft/message.ts'
 import { raftMessageOf, type TestMember, withMembers } from './fixtures/tcp.ts'
 import type { StreamSink } from './frames/types.ts'
-import { StreamFailed } from './frames/types.ts'
+import { BULK_CHANNEL, StreamFailed } from './frames/types.ts'
 
 function decodeText(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString()
@@ -44,6 +44,29 @@ test('a stream arrives complete, and the receiver confirms its end', () =>
       chunks.map((c) => [c.length, c[0], c[99_999]]),
       Array.from({ length: 60 }, (_, i) => [100_000, i, i]),
     )
+  }))
+
+test('a chunk is sent in pieces, which pings overtake and other bulk frames do not', () =>
+  withMembers([{}, {}], async (a, b) => {
+    const { sink, chunks } = collectingSink(b!)
+    b!.streamBeginHandler = () => sink
+    const out = a!.transport.openStream(2, new Uint8Array(0), 1)
+    const chunk = Uint8Array.from({ length: 10_000 }, (_, i) => i)
+    await out.write(chunk, async function* (bytes) {
+      yield bytes.subarray(0, 5000)
+      a!.transport.sendWebSocketRelay(2, new Uint8Array(1))
+      // This one is dropped.
+      a!.transport.sendProbe(2, BULK_CHANNEL, new Uint8Array(1))
+      const pingedAtMs = performance.now()
+      assert.deepEqual(a!.transport.pingMembers(), [2])
+      await a!.waitUntil(() =>
+        a!.pongs.some(({ member, sentAtMs }) => member === 2 && sentAtMs > pingedAtMs - 1),
+      )
+      assert.deepEqual([chunks, b!.receivedFrames], [[], []])
+      yield bytes.subarray(5000)
+    })
+    await out.end()
+    assert.deepEqual([chunks, b!.receivedFrames.length], [[chunk], 1])
   }))
 
 test('a slow receiver applies backpressure without delaying heartbeats', () =>

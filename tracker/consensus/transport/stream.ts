@@ -27,15 +27,13 @@ import {
   STREAM_STATUS_REJECTED,
 } from './frames/frame-body.ts'
 import type { OutgoingStream, StreamBegin, StreamSink } from './frames/types.ts'
-import { StreamFailed } from './frames/types.ts'
+import { StreamFailed, unsplit } from './frames/types.ts'
 
 /** The part of a connection that a stream uses. */
-export type StreamConnection = FrameSink & Pick<FramedConnection, 'waitUntilQueueBelow'>
+export type StreamConnection = FrameSink & Pick<FramedConnection, 'flushInPieces'>
 
 /** Maximum size of a chunk. */
 const MAX_CHUNK_BYTES = MAX_BODY_BYTES - 8
-/** A stream's sender waits while at least this many bytes are queued on the connection. */
-const SEND_QUEUE_HIGH_WATER_BYTES = 1024 * 1024
 /** Maximum number of concurrent streams from one member. */
 const MAX_STREAMS_PER_MEMBER = 4
 
@@ -95,8 +93,7 @@ export class OutgoingStreams {
     )
       this.fail(stream, new StreamFailed('the bulk connection is down'))
     let number = -1
-    const part = async (kind: number, body?: Uint8Array): Promise<void> => {
-      if (number < 0) number = await s.firstNeededChunk.promise
+    const queue = (kind: number, body?: Uint8Array): void => {
       if (s.failure !== null) throw s.failure
       const prefix = encodeChunkId(stream, kind === STREAM_CHUNK_FRAME ? number++ : number)
       if (
@@ -107,19 +104,20 @@ export class OutgoingStreams {
     }
     return {
       firstNeededChunk: s.firstNeededChunk.promise,
-      write: async (chunk) => {
+      write: async (chunk, split = unsplit) => {
         if (chunk.length > MAX_CHUNK_BYTES)
           throw new RangeError(
             `a stream chunk of ${chunk.length} bytes exceeds the maximum of ${MAX_CHUNK_BYTES} bytes`,
           )
-        await part(STREAM_CHUNK_FRAME, chunk)
-        // Wait for the send queue to drain. The high-water mark is far below the queue limit, so the next
-        // chunk fits.
-        await connection!.waitUntilQueueBelow(SEND_QUEUE_HIGH_WATER_BYTES).catch(() => {})
+        if (number < 0) number = await s.firstNeededChunk.promise
+        // Nothing may be awaited between these two, or the frame would be flushed whole.
+        queue(STREAM_CHUNK_FRAME, chunk)
+        await connection!.flushInPieces(split)
         if (s.failure !== null) throw s.failure
       },
       end: async () => {
-        await part(STREAM_END_FRAME)
+        if (number < 0) number = await s.firstNeededChunk.promise
+        queue(STREAM_END_FRAME)
         await s.completion.promise
       },
       abort: () => {

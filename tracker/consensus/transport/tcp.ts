@@ -172,6 +172,10 @@ export class TcpTransport implements ClusterTransport {
     this.connections.get(to)?.sendProbe(channel, body)
   }
 
+  pingMembers(): number[] {
+    return [...this.connections].flatMap(([id, connection]) => (connection.ping() ? id : []))
+  }
+
   /** Sends a message to another member's front end. Returns false if it was dropped. */
   sendWebSocketRelay(to: number, body: Uint8Array): boolean {
     return this.connections.get(to)?.sendWebSocketRelay(body) ?? false
@@ -252,13 +256,17 @@ export class TcpTransport implements ClusterTransport {
   }
 
   private createPeerConnections(peer: Peer): PeerConnections {
-    const { keepaliveMs, maxMissedKeepalives, callbacks } = this.options
+    const { keepaliveMs, maxMissedKeepalives, callbacks, now } = this.options
     const connection: PeerConnections = new PeerConnections(peer, {
       ...this.options,
       frameWriter: this.frameWriter,
       // Allow one extra keepalive interval, because the first ping can be sent up to one interval after the
       // last frame.
       deadAfterSilenceMs: keepaliveMs * (maxMissedKeepalives + 1),
+      onPong: (timestampUs) => {
+        const sentAtMs = this.wireClock.toLocalTimeMs(timestampUs, now())
+        if (Number.isFinite(sentAtMs)) callbacks.onPong(peer.id, sentAtMs)
+      },
       onChannelUp: (channel) => {
         this.acceptor.recordAuthenticatedAddress(connection.remoteAddressOf(channel))
         const address = connection.dialedAddressOf(channel)

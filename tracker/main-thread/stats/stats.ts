@@ -15,7 +15,7 @@ import { describeHealth, type Health } from '@skep/wire/tracker/health.ts'
 import { toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
 import type { StatusMessage } from '../../admin/control/cluster.ts'
 import { totalOf } from '../../announce/counts.ts'
-import type { TransferStatus } from '../../consensus/snapshot/transfer.ts'
+import type { TransferProgress } from '../../consensus/bulk/progress.ts'
 import type { MemberStatus, ReplicaStatus } from '../../replica-thread/status.ts'
 import { linkMessageOf, localShardStatusOf } from '../../shard/api/admin.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
@@ -138,7 +138,7 @@ export async function statusMessageOf(sources: StatsSources, ticker: Ticker): Pr
       joint: status.isJointConfiguration,
       pendingReason: status.membershipPendingReason,
       removed: status.removalReason,
-      transfers: status.snapshotTransfers.map(transferMessageOf),
+      transfers: transferMessagesOf(status),
       rejectedConnections: status.rejectedConnections.map(({ count, message, sinceMs, atMs, ...dial }) => ({
         ...dial,
         reason: message,
@@ -231,17 +231,33 @@ function memberMessageOf(member: MemberStatus): MessageInitShape<typeof MemberSc
   }
 }
 
-function transferMessageOf(t: TransferStatus): MessageInitShape<typeof TransferSchema> {
-  return {
-    memberId: BigInt(t.otherMemberId),
-    outgoing: t.direction === 'to',
-    snapshotIndex: BigInt(t.snapshotIndex),
-    state: t.state,
+function transferMessagesOf({
+  snapshotTransfers,
+  otherTransfers,
+}: ReplicaStatus): MessageInitShape<typeof TransferSchema>[] {
+  const progressOf = (t: TransferProgress) => ({
     bytes: BigInt(t.bytes),
     totalBytes: BigInt(t.totalBytes),
     bytesPerSecond: t.bytesPerSecond,
     ...(t.secondsLeft !== null && { secondsLeft: t.secondsLeft }),
-  }
+  })
+  return [
+    ...snapshotTransfers.map((t) => ({
+      kind: 'snapshot',
+      memberId: BigInt(t.otherMemberId),
+      outgoing: t.direction === 'to',
+      snapshotIndex: BigInt(t.snapshotIndex),
+      state: t.state,
+      ...progressOf(t),
+    })),
+    ...otherTransfers.map((t) => ({
+      kind: t.kind,
+      recipient: t.recipient,
+      outgoing: true,
+      state: 'moving',
+      ...progressOf(t),
+    })),
+  ]
 }
 
 export type LocalStats = ReturnType<typeof localStatsOf>

@@ -2,6 +2,7 @@
 // other leaders and moves its slots, and shard 0's leader coordinates and distributes the configuration. Each
 // of these tasks starts from the replicated state, so any of them may fail or be interrupted at any point.
 
+import type { BulkProgress } from '../../consensus/bulk/pacer.ts'
 import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
@@ -166,25 +167,30 @@ export class ShardController {
     })
   }
 
-  /** Cleans up after earlier migrations, and runs the next ones. */
+  /** Cleans up after earlier migrations, and runs the next ones while they have the same target. */
   private async moveData(): Promise<void> {
     const { node } = this
     const { routes, host } = node
-    while (host.leaderTerm() !== 0) {
-      const { topology, outgoing, purgeCursor, isRemoved } = routes.state()
-      const move = nextOwnMove(node)
-      if (isRemoved) return
-      if (outgoing !== null) await node.commit({ action: 'abort', attempt: outgoing.attempt })
-      else if (purgeCursor !== null) await node.commit({ action: 'purge' })
-      else if (findShard(topology, routes.localShard)?.phase === 'retiring')
-        return await handOverAccounting(node)
-      else if (move === null) return
-      else if (
-        !(await migrateSlots(node, move, this.loadMeter.currentRate).catch((error) =>
-          this.abortMigration(error),
-        ))
-      )
-        return
+    const target = nextOwnMove(node)?.to
+    let progress: BulkProgress | undefined
+    try {
+      while (host.leaderTerm() !== 0) {
+        const { topology, outgoing, purgeCursor, isRemoved } = routes.state()
+        const move = nextOwnMove(node)
+        if (isRemoved) return
+        if (outgoing !== null) await node.commit({ action: 'abort', attempt: outgoing.attempt })
+        else if (purgeCursor !== null) await node.commit({ action: 'purge' })
+        else if (findShard(topology, routes.localShard)?.phase === 'retiring')
+          return await handOverAccounting(node)
+        else if (move === null || move.to !== target) return
+        else {
+          progress ??= host.bulkPacer.start('migration', `shard ${target}`, 0)
+          const moved = migrateSlots(node, move, this.loadMeter.currentRate, progress)
+          if (!(await moved.catch((error) => this.abortMigration(error)))) return
+        }
+      }
+    } finally {
+      if (progress) host.bulkPacer.end(progress)
     }
   }
 

@@ -1,6 +1,7 @@
 // The work of a shard's leader that moves data to other shards: its part of the plan, and the hand-over of
 // its accounting when it retires. tracker/swarm/slots/applier.ts describes the entries of a migration.
 
+import type { BulkProgress } from '../../consensus/bulk/pacer.ts'
 import { isSameAttempt } from '../../swarm/slots/applier.ts'
 import { NO_PAYLOAD, shardEntry } from '../../swarm/slots/commands.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
@@ -8,6 +9,7 @@ import { HAND_OVER_DONE, readHandOverChunk } from '../../swarm/slots/hand-over.t
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard, type Migration, type SlotMove } from '../../swarm/slots/ring/topology.ts'
 import { exportSlots, type SlotChunk } from '../../swarm/slots/slot-data.ts'
+import { MAX_CHUNK_WORDS } from '../../swarm/snapshot/restore-chunks.ts'
 import type { ShardNode } from './node.ts'
 import { assertSameSettings } from './plan.ts'
 
@@ -15,6 +17,11 @@ import { assertSameSettings } from './plan.ts'
 const BUSY_REQUEST_RATE = 100
 const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
+/** A migration has only the data that the pacer sends in this time, because requests for its slots wait. */
+const MAX_COPY_MS = 1000
+/** About the size of an exported torrent, peer, account or session. */
+const BYTES_PER_RECORD = 64
+const MAX_IMPORTS_IN_FLIGHT = 32
 /** A busy shard pauses after a migration for this multiple of the time for which its slots were frozen. */
 const PAUSE_FACTOR = 4
 const MAX_PAUSE_MS = 1000
@@ -35,19 +42,30 @@ export function nextOwnMove(node: ShardNode): SlotMove | null {
  * Moves the first slots of `move`. Resolves with false if the target is not ready. After a rejection the
  * slots may still be frozen, and the caller must abort the migration.
  */
-export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate: number): Promise<boolean> {
+export async function migrateSlots(
+  node: ShardNode,
+  move: SlotMove,
+  requestRate: number,
+  progress: BulkProgress,
+): Promise<boolean> {
   const { routes, host } = node
   const term = host.leaderTerm()
   const target = await node.gossipWith(move.to)
   if (target.importBlocker !== '' || isConfigBehind(target.config, configProgressOf(host.table.store)))
     return false
-  const isBusy = requestRate > BUSY_REQUEST_RATE
-  const peersPerSlot =
-    host.table.store.peerCount / routes.owners().filter((owner) => owner === move.from).length
-  const count = Math.min(
-    MAX_SLOTS_PER_MIGRATION[isBusy ? 'busy' : 'idle'],
-    Math.ceil(MAX_PEERS_PER_MIGRATION / peersPerSlot),
+  const { peerCount, torrentCount, accounts, sessions } = host.table.store
+  const slotCount = routes.owners().filter((owner) => owner === move.from).length
+  const recordCount = peerCount + torrentCount + accounts.state.highWater + sessions.state.highWater
+  const bytesPerSlot = (BYTES_PER_RECORD * recordCount) / slotCount
+  progress.totalBytes = progress.bytes + Math.round(bytesPerSlot * move.slots.length)
+  const maxCount = Math.min(
+    MAX_SLOTS_PER_MIGRATION.idle,
+    Math.ceil((MAX_PEERS_PER_MIGRATION * slotCount) / peerCount),
   )
+  const pacedCount = Math.ceil((MAX_COPY_MS * host.bulkPacer.bytesPerMs) / bytesPerSlot)
+  // A narrow line already keeps the work small.
+  const isBusy = requestRate > BUSY_REQUEST_RATE && pacedCount >= maxCount
+  const count = Math.min(maxCount, isBusy ? MAX_SLOTS_PER_MIGRATION.busy : pacedCount)
   const { topology, lastAttempt } = routes.state()
   // The plan may come from a forced removal.
   assertSameSettings(topology!, [move.from, move.to])
@@ -62,7 +80,7 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
   })
   const migration = routes.state().outgoing
   if (migration?.term !== term) return false
-  await copySlots(node, migration)
+  await copySlots(node, migration, progress)
   node.assertLeader(term)
   const planned = new Set(routes.topology()!.plan.find(({ to }) => to === migration.to)?.slots)
   const isStillPlanned = migration.slots.every((slot) => planned.has(slot))
@@ -77,25 +95,45 @@ export async function migrateSlots(node: ShardNode, move: SlotMove, requestRate:
 }
 
 /** Resolves once the target has committed all data of the frozen slots. */
-async function copySlots(node: ShardNode, migration: Migration): Promise<void> {
+async function copySlots(node: ShardNode, migration: Migration, progress: BulkProgress): Promise<void> {
   const { routes, host } = node
   const { configVersion } = routes
   const slots = new Set(migration.slots)
-  let index = 0
-  const send = async ({ kind, words }: SlotChunk): Promise<void> => {
-    const entry = shardEntry({ action: 'import', migration, index: index++, kind, configVersion }, words)
+  const { bulkPacer } = host
+  const imports: Promise<unknown>[] = []
+  let failure: Error | undefined
+  const commit = async (entry: Uint8Array, index: number): Promise<void> => {
     const { incoming } = await node.callLeader(migration.to, 'commit', null, entry)
-    if (incoming === null || !isSameAttempt(incoming, migration) || incoming.chunks !== index)
+    const isBegun = incoming !== null && isSameAttempt(incoming, migration)
+    if (isBegun && incoming.isOverCapacity)
+      throw new TargetFull(`shard ${migration.to} has no room for more slots`)
+    if (!isBegun || incoming.chunks <= index)
       throw new Error(`shard ${migration.to} was not ready to import slots`)
-    if (incoming.isOverCapacity) throw new TargetFull(`shard ${migration.to} has no room for more slots`)
   }
-  for (const chunk of exportSlots(host.table, (words, at) => slots.has(routes.slotOf(words, at)))) {
+  // The calls overlap, because small chunks would otherwise leave the line idle.
+  const send = async ({ kind, words }: SlotChunk): Promise<void> => {
+    const index = imports.length
+    const entry = shardEntry({ action: 'import', migration, index, kind, configVersion }, words)
+    await imports[index - MAX_IMPORTS_IN_FLIGHT]
+    await bulkPacer.admitCall(progress, entry.length, () => {
+      return (imports[index] = commit(entry, index).catch((error: Error) => (failure ??= error)))
+    })
+    if (failure) throw failure
+  }
+  const chunkWords = Math.min(MAX_CHUNK_WORDS, Math.floor(bulkPacer.pieceBytes / 4))
+  for (const chunk of exportSlots(
+    host.table,
+    (words, at) => slots.has(routes.slotOf(words, at)),
+    chunkWords,
+  )) {
     await (chunk === null ? host.pause(0) : send(chunk))
     // A former leader's table may be in the middle of loading a snapshot.
     node.assertLeader(migration.term)
   }
   // Even empty slots need an import, because a shard with an import in progress is not removed.
-  if (index === 0) await send({ kind: 'swarms', words: NO_PAYLOAD })
+  if (imports.length === 0) await send({ kind: 'swarms', words: NO_PAYLOAD })
+  await Promise.all(imports)
+  if (failure) throw failure
 }
 
 export class TargetFull extends Error {}

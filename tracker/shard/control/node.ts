@@ -2,6 +2,7 @@
 // other shards. Time, the log and the network come from a `ShardHost`, so the
 // simulator runs the same code as a real replica.
 
+import type { BulkPacer } from '../../consensus/bulk/pacer.ts'
 import type { TableWriter } from '../../swarm/peers/table.ts'
 import { importBlocker } from '../../swarm/slots/applier.ts'
 import { type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
@@ -32,6 +33,7 @@ export type ShardHost = {
   /** Resolves with true once the entry is applied. After false, it may still be applied. */
   propose(entry: Uint8Array): Promise<boolean>
   readonly call: SendCall
+  readonly bulkPacer: BulkPacer
   nowMs(): number
   pause(ms: number): Promise<void>
   randomKey(): number[]

@@ -172,7 +172,7 @@ export class PlannedScenario extends Scenario {
     const { nodeNumber, member } = this.random.pick(cluster.nodes)
     let isDone = false
     const download = async (): Promise<void> => {
-      const { id } = (await member!.call('startBackup', {}))!
+      const { id } = (await member!.call('startBackup', { recipient: 'backup' }))!
       addBallastToBackup(member!.backups!, id, bulkBytesOf(this.plan))
       for (;;) {
         const chunk = await member!.call('readBackupChunk', id)

@@ -8,6 +8,7 @@ import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decodeJson, encodeJson } from '@skep/wire/json.ts'
 import { AnnouncePipeline } from '../../announce/pipeline.ts'
+import { BulkPacer } from '../../consensus/bulk/pacer.ts'
 import {
   callSchema,
   responseSchemaOf,
@@ -156,6 +157,8 @@ export class SimReplica {
           (error) => this.controller === controller && reject(error),
         ),
       )
+    const now = () => clock.now()
+    const pause = (ms: number) => whileRunning(deployment.sleep(ms))
     const controller: ShardController = new ShardController({
       table: this.applier.tableWriter,
       name: this.address,
@@ -175,8 +178,9 @@ export class SimReplica {
       memberStates: () => [],
       propose: (entry) => whileRunning(shard.propose(this, entry)),
       call: (address, call, payload) => whileRunning(deployment.call(this, address, call, payload)),
-      nowMs: () => clock.now(),
-      pause: (ms) => whileRunning(deployment.sleep(ms)),
+      bulkPacer: new BulkPacer({ now, pause, pingMembers: () => [] }),
+      nowMs: now,
+      pause,
       randomKey: () => [...toWords(random.bytes(16))],
       log: (_level, message) => deployment.trace(`${this.address}: ${message}`),
     })

@@ -68,22 +68,27 @@ export function* measureSlots(store: Store, routes: ShardRoutes, usage: number[]
  * yields, because records never move and frozen slots get no new ones. Swarms come first, because an account
  * without its peer would be closed.
  */
-export function* exportSlots(table: TableWriter, isSelected: InfoHashFilter): Generator<SlotChunk | null> {
+export function* exportSlots(
+  table: TableWriter,
+  isSelected: InfoHashFilter,
+  chunkWords = chunks.MAX_CHUNK_WORDS,
+): Generator<SlotChunk | null> {
   const { store } = table
-  const writer = new chunks.RestoreChunkWriter(store)
+  const writer = new chunks.RestoreChunkWriter(store, chunkWords)
   for (let first = 0; first < store.control.torrentHighWater; first += RECORDS_PER_STEP) {
     if (first > 0) yield null
     const full = torrentsOfStep(store, first, isSelected).flatMap((k) => [...writer.writeTorrent(k)])
     for (const words of full) yield { kind: 'swarms', words }
   }
   for (const words of writer.flushChunk()) yield { kind: 'swarms', words }
-  yield* exportAccounting(table, isSelected)
+  yield* exportAccounting(table, isSelected, chunkWords)
 }
 
 /** Yields the selected accounts and sessions, and null after a step that has found none. */
 export function* exportAccounting(
   { accounting, store }: TableWriter,
   isSelected: InfoHashFilter,
+  chunkWords = chunks.MAX_CHUNK_WORDS,
 ): Generator<SlotChunk | null> {
   const { accounts, ledger } = accounting
   if (ledger.lostSessionSeconds > 0)
@@ -98,7 +103,7 @@ export function* exportAccounting(
       const record = exportRecord(number)
       if (record !== null) words.push(...record)
       // No chunk spans two steps. A client can be exported again after a pause, and must then replace itself.
-      if (words.length >= chunks.MAX_CHUNK_WORDS || number % RECORDS_PER_STEP === RECORDS_PER_STEP - 1)
+      if (words.length >= chunkWords || number % RECORDS_PER_STEP === RECORDS_PER_STEP - 1)
         yield words.length > 0 ? { kind, words: Int32Array.from(words.splice(0)) } : null
     }
     if (words.length > 0) yield { kind, words: Int32Array.from(words) }

@@ -82,11 +82,13 @@ export function compareHashes(a: ReadonlyWords, at: number, b: ReadonlyWords, bt
 export class RestoreChunkWriter {
   private readonly store: Store
   private readonly hasPeerDetails: boolean
-  private chunk = new Int32Array(MAX_CHUNK_WORDS)
+  private readonly chunk: Int32Array<ArrayBuffer>
   private writeOffset = 0
 
-  constructor(store: Store) {
+  /** `chunkWords` must have room for a torrent with its publication and one peer. */
+  constructor(store: Store, chunkWords = MAX_CHUNK_WORDS) {
     this.store = store
+    this.chunk = new Int32Array(chunkWords)
     this.hasPeerDetails = store.limits.details
   }
 
@@ -99,7 +101,7 @@ export class RestoreChunkWriter {
     let [next4, next6, isContinuation] = [0, 0, false]
     do {
       const headWords = EXPORTED_TORRENT.wordCount + (publication?.length ?? 0)
-      if (this.writeOffset + headWords + wordsPerPeer(true, hasPeerDetails) > MAX_CHUNK_WORDS)
+      if (this.writeOffset + headWords + wordsPerPeer(true, hasPeerDetails) > this.chunk.length)
         yield* this.flushChunk()
       const record = EXPORTED_TORRENT.over(this.chunk, this.writeOffset)
       record.isContinuation = isContinuation
@@ -124,7 +126,7 @@ export class RestoreChunkWriter {
 
   /** Appends a record of another chunk. */
   *copyRecord(record: Int32Array): Generator<Int32Array<ArrayBuffer>> {
-    if (this.writeOffset + record.length > MAX_CHUNK_WORDS) yield* this.flushChunk()
+    if (this.writeOffset + record.length > this.chunk.length) yield* this.flushChunk()
     this.chunk.set(record, this.writeOffset)
     this.writeOffset += record.length
   }
@@ -165,7 +167,7 @@ export class RestoreChunkWriter {
     const family = store.peersOf(v6)
     const cursor = peerTypeOf(v6).over(chunk)
     const size = wordsPerPeer(v6, hasPeerDetails)
-    const count = Math.min(found.length - from, Math.floor((MAX_CHUNK_WORDS - this.writeOffset) / size))
+    const count = Math.min(found.length - from, Math.floor((chunk.length - this.writeOffset) / size))
     for (let i = from; i < from + count; i++, this.writeOffset += size) {
       const unit = found[i]! >>> 1
       const peer = cursor.moveTo(this.writeOffset)

@@ -101,6 +101,8 @@ export interface TransportCallbacks {
   onRejectedByMember(member: number, rejection: Rejection): void
   /** Called when the state of the connection to a member changes. See `status`. */
   onConnectionStateChanged(member: number): void
+  /** Called when a member has responded on the control channel to the ping that was sent at `sentAtMs`. */
+  onPong(member: number, sentAtMs: number): void
   /** Called when an incoming connection is rejected. */
   onIncomingRejected(from: string, message: string): void
   /** Called for an incoming snapshot stream. Returns its sink or a rejection. */
@@ -137,15 +139,19 @@ export interface StreamSink {
   onStreamBroken(reason: string): void
 }
 
+/** Yields some bytes in pieces, each when it may be sent. */
+export type Split = (bytes: Uint8Array) => AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+export const unsplit: Split = (bytes) => [bytes]
+
 /** The sending end of a stream. */
 export interface OutgoingStream {
   /** Number of the first chunk that the receiver needs. Rejects with StreamFailed. */
   readonly firstNeededChunk: Promise<number>
   /**
-   * Sends the next chunk, which is copied before the promise resolves. Resolves when there is room for
-   * another. Rejects with StreamFailed.
+   * Sends the next chunk at the pace of `split`. Resolves when the socket has taken all of it. Rejects with
+   * StreamFailed.
    */
-  write(chunk: Uint8Array): Promise<void>
+  write(chunk: Uint8Array, split?: Split): Promise<void>
   /** Resolves when the receiver confirms that all data is durable. Rejects with StreamFailed. */
   end(): Promise<void>
   abort(): void
@@ -228,6 +234,8 @@ export interface ClusterTransport extends Transport {
   sendKeepalive(to: number, body?: Uint8Array): void
   /** Sends a PROBE frame behind everything that is queued on `channel`. It may be dropped. */
   sendProbe(to: number, channel: Channel, body: Uint8Array): void
+  /** Pings each member whose control channel is up, and returns their IDs. See `onPong`. */
+  pingMembers(): number[]
   /**
    * Sends all queued frames, with one write per channel. Without this call they are flushed in a microtask.
    */

@@ -546,7 +546,7 @@ export declare type Raft = Message<"skep.cluster.v1.Raft"> & {
   removed: string;
 
   /**
-   * Snapshot transfers to or from this replica that are in progress.
+   * The snapshots, backups and migrations that this replica is sending, and the snapshot that it is receiving.
    *
    * @generated from field: repeated skep.cluster.v1.Transfer transfers = 13;
    */
@@ -680,7 +680,7 @@ export declare type RaftJson = {
   removed?: string;
 
   /**
-   * Snapshot transfers to or from this replica that are in progress.
+   * The snapshots, backups and migrations that this replica is sending, and the snapshot that it is receiving.
    *
    * @generated from field: repeated skep.cluster.v1.Transfer transfers = 13;
    */
@@ -1214,18 +1214,20 @@ export declare type LinkJson = {
 export declare const LinkSchema: GenMessage<Link, {jsonType: LinkJson}>;
 
 /**
- * A snapshot transfer to a member that lags too far to catch up from the log.
+ * A snapshot for a member that lags too far to catch up from the log, a backup, or a migration of slots.
  *
  * @generated from message skep.cluster.v1.Transfer
  */
 export declare type Transfer = Message<"skep.cluster.v1.Transfer"> & {
   /**
+   * The other end of a snapshot.
+   *
    * @generated from field: uint64 member_id = 1;
    */
   memberId: bigint;
 
   /**
-   * True if this replica sends the snapshot, false if it receives it.
+   * True if this replica sends the data, false if it receives it.
    *
    * @generated from field: bool outgoing = 2;
    */
@@ -1249,6 +1251,8 @@ export declare type Transfer = Message<"skep.cluster.v1.Transfer"> & {
   bytes: bigint;
 
   /**
+   * An estimate, except for a snapshot.
+   *
    * @generated from field: uint64 total_bytes = 6;
    */
   totalBytes: bigint;
@@ -1264,21 +1268,37 @@ export declare type Transfer = Message<"skep.cluster.v1.Transfer"> & {
    * @generated from field: optional double seconds_left = 8;
    */
   secondsLeft?: number | undefined;
+
+  /**
+   * "snapshot", "backup" or "migration". Release 0.9.0 reports only snapshots, and leaves it empty.
+   *
+   * @generated from field: string kind = 9;
+   */
+  kind: string;
+
+  /**
+   * The token that downloads a backup, or the shard that gets the slots.
+   *
+   * @generated from field: string recipient = 10;
+   */
+  recipient: string;
 };
 
 /**
- * A snapshot transfer to a member that lags too far to catch up from the log.
+ * A snapshot for a member that lags too far to catch up from the log, a backup, or a migration of slots.
  *
  * @generated from message skep.cluster.v1.Transfer
  */
 export declare type TransferJson = {
   /**
+   * The other end of a snapshot.
+   *
    * @generated from field: uint64 member_id = 1;
    */
   memberId?: string;
 
   /**
-   * True if this replica sends the snapshot, false if it receives it.
+   * True if this replica sends the data, false if it receives it.
    *
    * @generated from field: bool outgoing = 2;
    */
@@ -1302,6 +1322,8 @@ export declare type TransferJson = {
   bytes?: string;
 
   /**
+   * An estimate, except for a snapshot.
+   *
    * @generated from field: uint64 total_bytes = 6;
    */
   totalBytes?: string;
@@ -1317,6 +1339,20 @@ export declare type TransferJson = {
    * @generated from field: optional double seconds_left = 8;
    */
   secondsLeft?: number | "NaN" | "Infinity" | "-Infinity";
+
+  /**
+   * "snapshot", "backup" or "migration". Release 0.9.0 reports only snapshots, and leaves it empty.
+   *
+   * @generated from field: string kind = 9;
+   */
+  kind?: string;
+
+  /**
+   * The token that downloads a backup, or the shard that gets the slots.
+   *
+   * @generated from field: string recipient = 10;
+   */
+  recipient?: string;
 };
 
 /**

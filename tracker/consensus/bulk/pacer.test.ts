@@ -1,0 +1,138 @@
+// Runs the pacer against a model of one uplink, whose queue the data and the pings share.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { VirtualClock } from '@skep/testing/sim/clock.ts'
+import { Random } from '@skep/testing/sim/random.ts'
+import { BulkPacer } from './pacer.ts'
+import { MIN_BYTES_PER_MS } from './rate.ts'
+
+const BYTES_PER_MS_PER_MBIT = 125
+const PING_BYTES = 140
+const PART = new Uint8Array(256 * 1024)
+
+type Network = {
+  readonly mbit: number
+  /** Returns the round trip to each connected member without a queue. Infinity means that it is silent. */
+  readonly roundTripsMs: (nowMs: number) => readonly number[]
+  readonly jitterMs?: number
+  /** The mean time for which each process waits for a busy processor, before it runs for 3 ms. */
+  readonly busyMs?: number
+  /** The probability that a ping is resent, which also delays the pings behind it. */
+  readonly loss?: number
+  /** If true, the narrow line is the first member's downlink, so only its pings wait in the queue. */
+  readonly isDownlink?: boolean
+}
+
+/** Sends for `durationMs` from some senders, and returns each one's share of the line and the longest queue. */
+async function transfer(network: Network, durationMs: number, senderCount = 1) {
+  const { mbit, roundTripsMs, jitterMs = 0, busyMs = 0, loss = 0, isDownlink = false } = network
+  const [clock, random, rate] = [new VirtualClock(), new Random(1), mbit * BYTES_PER_MS_PER_MBIT]
+  let [drainedAtMs, longestQueueMs] = [0, 0]
+  const enqueue = (bytes: number) => (drainedAtMs = Math.max(drainedAtMs, clock.now()) + bytes / rate)
+  /** Returns a function that gives the time at which a process runs next. */
+  const newSchedule = () => {
+    const startsAtMs = [0]
+    while (busyMs > 0 && startsAtMs.at(-1)! < 2 * durationMs)
+      startsAtMs.push(startsAtMs.at(-1)! + 3 + random.exponential(busyMs))
+    return (ms: number) => Math.max(ms, startsAtMs.find((startMs) => ms < startMs + 3) ?? 0)
+  }
+  const [ownRunAt, ...memberRunAt] = [newSchedule(), newSchedule(), newSchedule()]
+  const runAt = (ms: number, run: () => void) => clock.after(ownRunAt(ms) - clock.now(), run)
+  const lastPongsAtMs: number[] = []
+  const pacer: BulkPacer = new BulkPacer({
+    now: () => clock.now(),
+    pause: (ms) => new Promise((resolve) => runAt(clock.now() + ms, resolve)),
+    pingMembers: () =>
+      roundTripsMs(clock.now()).map((rttMs, id) => {
+        const sentAtMs = clock.now()
+        const leavesAtMs = isDownlink && id > 0 ? sentAtMs : enqueue(PING_BYTES)
+        const delayMs = rttMs + jitterMs * random.nextFraction() + (random.chance(loss) ? rttMs + 200 : 0)
+        const pongAtMs = (lastPongsAtMs[id] = Math.max(
+          lastPongsAtMs[id] ?? 0,
+          memberRunAt[id]!(leavesAtMs + delayMs),
+        ))
+        longestQueueMs = Math.max(longestQueueMs, leavesAtMs - sentAtMs)
+        if (pongAtMs < Infinity) runAt(pongAtMs, () => pacer.addPong(id, sentAtMs))
+        return id
+      }),
+  })
+  const shares = Array.from({ length: senderCount }, () => 0)
+  const send = async (sender: number): Promise<void> => {
+    pacer.restart()
+    for (;;)
+      for await (const { length } of pacer.split(PART)) {
+        if (enqueue(length) > durationMs) return
+        shares[sender]! += length / rate / durationMs
+      }
+  }
+  let isDone = false
+  void Promise.all(shares.map((_, sender) => send(sender))).then(() => (isDone = true))
+  do await new Promise(setImmediate)
+  while (!isDone && clock.runNextEvent())
+  return { shares, share: shares.reduce((a, b) => a + b), longestQueueMs }
+}
+
+for (const mbit of [1, 4, 20])
+  for (const [rttMs, jitterMs, loss] of [
+    [1, 0, 0],
+    [20, 10, 0.02],
+    [300, 40, 0.02],
+  ] as const)
+    test(`uses half of ${mbit} Mbit/s with a short queue, at round trips of ${rttMs} ms`, async () => {
+      const { share, longestQueueMs } = await transfer(
+        { mbit, roundTripsMs: () => [rttMs, rttMs], jitterMs, loss },
+        25_000,
+      )
+      assert.ok(share > 0.5, `share ${share}`)
+      assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
+    })
+
+test('two transfers share one budget equally', async () => {
+  const { shares, longestQueueMs } = await transfer({ mbit: 4, roundTripsMs: () => [20, 20] }, 10_000, 2)
+  for (const share of shares) assert.ok(share > 0.35, `share ${share}`)
+  assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
+})
+
+test('yields to a queue that only one member sees, even if a nearer one sees none', async () => {
+  const { share, longestQueueMs } = await transfer(
+    { mbit: 4, roundTripsMs: () => [100, 1], isDownlink: true },
+    10_000,
+  )
+  assert.ok(share > 0.6, `share ${share}`)
+  assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
+})
+
+test('reaches the rate of a LAN within a fraction of a second', async () => {
+  const { share } = await transfer({ mbit: 1000, roundTripsMs: () => [0.3, 0.3] }, 1000)
+  assert.ok(share > 0.7, `share ${share}`)
+})
+
+test('does not take the delays of busy processors for a queue', async () => {
+  const { share } = await transfer({ mbit: 100, roundTripsMs: () => [0.3, 0.3], busyMs: 70 }, 15_000)
+  assert.ok(share > 0.5, `share ${share}`)
+})
+
+test('does not wait if no member is connected', async () => {
+  const pacer = new BulkPacer({ now: () => 0, pause: () => assert.fail('paused'), pingMembers: () => [] })
+  pacer.restart()
+  for (let i = 0; i < 3; i++) assert.deepEqual(await Array.fromAsync(pacer.split(PART)), [PART])
+})
+
+test('keeps the minimum rate while a member is silent, and speeds up once it is disconnected', async () => {
+  const silent = await transfer({ mbit: 4, roundTripsMs: () => [20, Infinity] }, 10_000)
+  assert.ok(silent.share > (0.95 * MIN_BYTES_PER_MS) / (4 * BYTES_PER_MS_PER_MBIT), `share ${silent.share}`)
+  const dead = await transfer(
+    { mbit: 4, roundTripsMs: (nowMs) => (nowMs < 3000 ? [20, Infinity] : [20]) },
+    15_000,
+  )
+  assert.ok(dead.share > 0.6, `share ${dead.share}`)
+})
+
+test('takes a lasting delay for distance, and not for a queue', async () => {
+  const { share } = await transfer(
+    { mbit: 2, roundTripsMs: (nowMs) => [20, nowMs < 1000 ? 20 : 900] },
+    80_000,
+  )
+  assert.ok(share > 0.5, `share ${share}`)
+})

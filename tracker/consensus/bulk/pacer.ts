@@ -1,0 +1,151 @@
+// Makes a replica's snapshots, backups and migrations yield to Raft's messages. They take turns to send small
+// pieces at one shared rate (rate.ts). Meanwhile, the pacer pings the other members, because their probes are
+// too rare to show a queue in time.
+
+import { transferProgress } from './progress.ts'
+import { MIN_BYTES_PER_MS, Path, PIECE_MS, pieceBytesAt, updateSharedRate } from './rate.ts'
+
+/** A sender that is this late, as after a timer, may catch up. */
+const MAX_LATENESS_MS = 5
+
+export type BulkPacerOptions = {
+  readonly now: () => number
+  readonly pause: (ms: number) => Promise<void>
+  /** Pings the connected members, and returns their IDs. Pass each response to `addPong`. */
+  readonly pingMembers: () => readonly number[]
+}
+
+/** What the status shows of a backup or a migration. */
+export type BulkProgress = {
+  readonly kind: 'backup' | 'migration'
+  readonly recipient: string
+  readonly startedAtMs: number
+  bytes: number
+  /** An estimate, which the sender may correct. */
+  totalBytes: number
+}
+
+export class BulkPacer {
+  /** The backups and migrations in progress. Snapshots have a status of their own. */
+  private readonly progress = new Set<BulkProgress>()
+  /** The shared rate at the latest piece. */
+  bytesPerMs = MIN_BYTES_PER_MS
+  private readonly options: BulkPacerOptions
+  private readonly pathsByRecipient = new Map<BulkProgress, Path>()
+  private pathsByMemberId = new Map<number, Path>()
+  /** The bytes that have been sent ahead of the rate, as of `updatedAtMs`. */
+  private aheadBytes = 0
+  private updatedAtMs = Number.NEGATIVE_INFINITY
+  private pingedAtMs = Number.NEGATIVE_INFINITY
+  private hasWaitedSincePing = false
+  private lastTurn = Promise.resolve(false)
+
+  constructor(options: BulkPacerOptions) {
+    this.options = options
+  }
+
+  /** The number of bytes that may be sent at once. It is Infinity if no other machine is reachable. */
+  get pieceBytes(): number {
+    return pieceBytesAt(this.bytesPerMs)
+  }
+
+  /** Returns to the initial rate. Call it before each transfer, which may take a narrower line than the last. */
+  restart(): void {
+    for (const path of this.paths) path.restart()
+    const nowMs = this.options.now()
+    this.ping(nowMs)
+    this.update(nowMs)
+  }
+
+  /** Calls `restart` for a backup or a migration, and lists its progress until `end`. */
+  start(kind: BulkProgress['kind'], recipient: string, totalBytes: number): BulkProgress {
+    const progress = { kind, recipient, startedAtMs: this.options.now(), bytes: 0, totalBytes }
+    this.progress.add(progress)
+    if (kind === 'migration') this.pathsByRecipient.set(progress, new Path())
+    this.restart()
+    return progress
+  }
+
+  end(progress: BulkProgress): void {
+    this.progress.delete(progress)
+    this.pathsByRecipient.delete(progress)
+  }
+
+  /**
+   * Sends a piece of a migration by a call, which must not reject. Its round trip counts like that of a ping,
+   * which also protects the lines within the other shard. Resolves when the call has begun.
+   */
+  async admitCall(progress: BulkProgress, byteCount: number, call: () => Promise<unknown>): Promise<void> {
+    const { now } = this.options
+    const path = this.pathsByRecipient.get(progress)!
+    const hasWaited = await this.admit(byteCount)
+    const sentAtMs = now()
+    progress.bytes += byteCount
+    path.addPing({ sentAtMs, testedRate: hasWaited ? this.bytesPerMs : 0 })
+    void call().then(() => path.addResponse(sentAtMs, now()))
+  }
+
+  status() {
+    return [...this.progress].map(({ kind, recipient, startedAtMs, bytes, totalBytes }) => ({
+      kind,
+      recipient,
+      ...transferProgress(bytes, Math.max(bytes, totalBytes), bytes, startedAtMs, this.options.now()),
+    }))
+  }
+
+  /** Records a member's response to a ping of this replica. */
+  addPong(memberId: number, sentAtMs: number): void {
+    this.pathsByMemberId
+      .getOrInsertComputed(memberId, () => new Path())
+      .addResponse(sentAtMs, this.options.now())
+  }
+
+  /** Yields `bytes` in pieces, each when it may be sent. */
+  async *split(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+    for (let at = 0; at < bytes.length; ) {
+      const piece = bytes.subarray(at, at + this.pieceBytes)
+      await this.admit(piece.length)
+      at += piece.length
+      yield piece
+    }
+  }
+
+  /** Resolves when a piece may be sent, with true if it had to wait for the rate. */
+  admit(byteCount: number): Promise<boolean> {
+    return (this.lastTurn = this.lastTurn.then(async () => {
+      const { now, pause } = this.options
+      let hasWaited = false
+      for (this.update(now()); this.aheadBytes > 0; this.update(now())) {
+        hasWaited = this.hasWaitedSincePing = true
+        // The rate can change during the wait.
+        await pause(Math.min(PIECE_MS, Math.ceil(this.aheadBytes / this.bytesPerMs)))
+      }
+      // The ping goes first, so that it measures the queue without this piece.
+      if (now() - this.pingedAtMs >= PIECE_MS - MAX_LATENESS_MS) this.ping(now())
+      this.aheadBytes += byteCount
+      return hasWaited
+    }))
+  }
+
+  private get paths(): Path[] {
+    return [...this.pathsByMemberId.values(), ...this.pathsByRecipient.values()]
+  }
+
+  private update(nowMs: number): void {
+    this.bytesPerMs = updateSharedRate(this.paths, nowMs)
+    const leftBytes = this.aheadBytes - this.bytesPerMs * (nowMs - this.updatedAtMs)
+    this.aheadBytes =
+      this.bytesPerMs === Infinity ? 0 : Math.max(-this.bytesPerMs * MAX_LATENESS_MS, leftBytes)
+    this.updatedAtMs = nowMs
+  }
+
+  /** Also forgets the members that are not connected, so that a dead one slows nothing. */
+  private ping(nowMs: number): void {
+    const ids = this.options.pingMembers()
+    this.pathsByMemberId = new Map(ids.map((id) => [id, this.pathsByMemberId.get(id) ?? new Path()]))
+    const testedRate = this.hasWaitedSincePing ? this.bytesPerMs : 0
+    for (const path of this.pathsByMemberId.values()) path.addPing({ sentAtMs: nowMs, testedRate })
+    this.pingedAtMs = nowMs
+    this.hasWaitedSincePing = false
+  }
+}
