@@ -92,7 +92,7 @@ export type Status = {
       connectionDetail?: string
       lag?: string
     }[]
-    readonly transfers?: readonly { readonly totalBytes?: string }[]
+    readonly transfers?: readonly { kind?: string; totalBytes?: string; bytesPerSecond?: number }[]
     readonly removed?: string
   }
 }

@@ -4,7 +4,6 @@
 // would carry.
 
 import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { openTunInterface } from '@skep/native/namespaces.ts'
 import type { AttachMessage, LinesMessage, LinkMessage } from '@skep/testing/harness/forwarder/forwarder.ts'
@@ -95,12 +94,6 @@ export class Links {
   async stop(): Promise<void> {
     await this.forwarder.terminate()
   }
-}
-
-/** Returns the bytes that a host has received from the other hosts so far, including packet headers. */
-export function receivedBytesOf(host: Host): number {
-  const counters = readFileSync(`/proc/${namespacePidOf(host)}/net/dev`, 'utf8')
-  return Number(counters.match(new RegExp(`${INTERFACE}: *(\\d+)`))![1])
 }
 
 /** Returns the source ports of the TCP connections from `host` to `ADDRESS:PORT`, the busiest first. */

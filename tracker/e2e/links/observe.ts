@@ -18,6 +18,8 @@ export type Work = {
   readonly run: () => Promise<Transferred | undefined>
   /** The replicas that the work stops or has stopped. Their joins may fail, and the health may name them. */
   readonly stopped?: readonly Replica[]
+  /** The kinds of transfer whose rate the status must show. */
+  readonly kinds?: readonly string[]
   /** The rate of the narrowest line in Mbit/s. */
   readonly lineMegabits?: number | undefined
   /** The share of that rate that a transfer must get. */
@@ -25,13 +27,22 @@ export type Work = {
 }
 
 export async function observe(cluster: Cluster, work: Work): Promise<void> {
-  const { text, stopped = [], lineMegabits = Infinity, minShare = 0.5 } = work
+  const { text, kinds = [], stopped = [], lineMegabits = Infinity, minShare = 0.5 } = work
   const { replicas, options, violations } = cluster
   const running = replicas.all.filter((replica) => !stopped.includes(replica))
   const termsBefore = await readTerms(cluster, running)
   const startMs = performance.now()
   const readings: Promise<Health>[] = []
-  const timer = setInterval(() => readings.push(...running.map(readHealth)), POLL_INTERVAL_MS)
+  const unshownKinds = new Set(kinds)
+  const readTransfers = async (replica: Replica): Promise<void> => {
+    for (const { kind = 'snapshot', bytesPerSecond } of (await replicas.status(replica))?.raft?.transfers ??
+      [])
+      if (bytesPerSecond) unshownKinds.delete(kind)
+  }
+  const timer = setInterval(() => {
+    readings.push(...running.map(readHealth))
+    if (unshownKinds.size > 0) for (const replica of running) void readTransfers(replica)
+  }, POLL_INTERVAL_MS)
   let transferred: Transferred | undefined
   try {
     transferred = await work.run()
@@ -67,6 +78,7 @@ export async function observe(cluster: Cluster, work: Work): Promise<void> {
   if (elections > 0) violations.push(`${text}: ${elections} elections`)
   if (failedJoins > 0) violations.push(`${text}: ${failedJoins} joins failed`)
   if (alarms.length > 0) violations.push(`${text}: the health was "${[...new Set(alarms)].join('", "')}"`)
+  for (const kind of unshownKinds) violations.push(`${text}: no status showed the rate of the ${kind}`)
   if (share > 0 && share < minShare)
     violations.push(`${text}: the transfer got ${share.toFixed(2)} of the line's rate, but needs ${minShare}`)
 }

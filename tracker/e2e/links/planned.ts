@@ -9,13 +9,16 @@ import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
 import { forEachConcurrent, until } from '@skep/testing/harness/wait.ts'
 import { EVENT_STARTED } from '@skep/wire/tracker/udp-tracker.ts'
 import { type Cluster, REPLICA_COUNT } from './cluster.ts'
-import { receivedBytesOf, type Topology } from './network.ts'
+import type { Topology } from './network.ts'
 import { observe, type Transferred } from './observe.ts'
 
 /** So many peers give a snapshot of about 13.6 MB. */
 const PEER_COUNT = 192_000
 const PEERS_PER_TORRENT = 8
-const CONCURRENT_JOINS = 250
+/** The size of a peer in a backup or a migration, with its share of the torrent. */
+const BYTES_PER_PEER = 68
+/** Each client's responses must fit into its socket's buffer. */
+const [FILLING_CLIENT_COUNT, CONCURRENT_JOINS] = [8, 1600]
 /** The leader keeps 256 entries, so a follower that lacks more needs a snapshot. */
 const ENTRIES_BEHIND = 300
 /** The links have this long to measure a new topology. */
@@ -107,7 +110,13 @@ function snapshot(conditions: Conditions, meanwhile?: (cluster: Cluster) => Prom
       return { bytes: Number(totalBytes) + (second?.bytes ?? 0), durationMs: performance.now() - startMs }
     }
     const text = `${follower.name} needs a snapshot`
-    await observe(cluster, { text, stopped: [follower], run: receive, ...boundsOf(conditions) })
+    await observe(cluster, {
+      text,
+      kinds: meanwhile ? ['snapshot', 'backup'] : ['snapshot'],
+      stopped: [follower],
+      run: receive,
+      ...boundsOf(conditions),
+    })
   }
   return { hostCount: REPLICA_COUNT + 1, run }
 }
@@ -119,12 +128,17 @@ function backup(conditions: Conditions, number: number): Scenario {
     await addPeers(await cluster.waitForLeader(), conditions.peerCount)
     await settle(cluster, conditions)
     const text = `a backup of ${source.name}`
-    await observe(cluster, { text, run: () => saveBackup(cluster, source), ...boundsOf(conditions) })
+    await observe(cluster, {
+      text,
+      kinds: ['backup'],
+      run: () => saveBackup(cluster, source),
+      ...boundsOf(conditions),
+    })
   }
   return { hostCount: REPLICA_COUNT + 1, run }
 }
 
-/** A second shard gets half of the slots. The narrowest line is the uplink of its leader. */
+/** A second shard gets half of the slots. Its leader's uplink is the limit, as it carries a copy per follower. */
 function migration(conditions: Conditions): Scenario {
   const run = async (cluster: Cluster): Promise<void> => {
     const { replicas } = cluster
@@ -133,24 +147,30 @@ function migration(conditions: Conditions): Scenario {
     replicas.extraFlags = ['--shard', '1', '--shard-join', replicas.all.map(replicaAddressOf).join()]
     replicas.bootstrap(REPLICA_COUNT, 's1-')
     await replicas.waitUntilServing()
-    const [first, second, targetLeader] = replicas.all.slice(REPLICA_COUNT) as [Replica, Replica, Replica]
+    const targetLeader = replicas.all.at(-1)!
     const listShards = () => leader.control<ShardList>('ListShards')
     await until('the highest ID leads the new shard', TRANSFER_TIMEOUT_MS, async () => {
       return (await listShards()).shards[1]?.leader === targetLeader.name
     })
     await settle(cluster, conditions)
-    const replicatedBytes = () => receivedBytesOf(first.host) + receivedBytesOf(second.host)
     const migrate = async (): Promise<Transferred> => {
-      const [startMs, bytesBefore] = [performance.now(), replicatedBytes()]
+      const startMs = performance.now()
       await leader.control('AddShards', { shards: [1] })
       const isBalanced = async () => {
         const { shards, pendingSlots = 0 } = await listShards()
         return pendingSlots === 0 && (shards[1]?.slots ?? 0) > 0
       }
       await until('all slots have moved', TRANSFER_TIMEOUT_MS, isBalanced, 10 * POLL_INTERVAL_MS)
-      return { bytes: replicatedBytes() - bytesBefore, durationMs: performance.now() - startMs }
+      const durationMs = performance.now() - startMs
+      const movedPeers = Number((await listShards()).shards[1]!.peers)
+      return { bytes: (REPLICA_COUNT - 1) * movedPeers * BYTES_PER_PEER, durationMs }
     }
-    await observe(cluster, { text: 'a second shard gets its slots', run: migrate, ...boundsOf(conditions) })
+    await observe(cluster, {
+      text: 'a second shard gets its slots',
+      kinds: ['migration'],
+      run: migrate,
+      ...boundsOf(conditions),
+    })
   }
   return { hostCount: 2 * REPLICA_COUNT, run }
 }
@@ -173,15 +193,16 @@ async function settle(cluster: Cluster, topology: Topology): Promise<void> {
 
 /** Adds about `count` peers, in other swarms than those that the clients check. */
 async function addPeers({ address, udpPort }: Replica, count = PEER_COUNT): Promise<void> {
-  const client = await UdpClient.open(address, udpPort)
-  await client.connect()
+  const open = async () => await (await UdpClient.open(address, udpPort)).connect()
+  const clients = await Promise.all(Array.from({ length: FILLING_CLIENT_COUNT }, open))
   const numbers = Array.from({ length: count }, (_, i) => i)
   await forEachConcurrent(numbers, CONCURRENT_JOINS, async (n) => {
     const infoHash = hashFromNumber(Math.floor(n / PEERS_PER_TORRENT))
     const port = 10_000 + (n % PEERS_PER_TORRENT)
-    await client.tryAnnounce(
+    await clients[n % clients.length]!.tryAnnounce(
       { infoHash, peerId: hashFromNumber(n), port, event: EVENT_STARTED, numWant: 0 },
       1000,
     )
-  }).finally(() => client.close())
+  })
+  for (const client of clients) client.close()
 }
