@@ -196,6 +196,7 @@ function createRaftMember(base: StateComponents) {
       transport: network?.transport ?? NULL_TRANSPORT,
       snapshotTransport: {
         sendSnapshot: (to, m) => snapshotTransfers?.sender.queueSnapshotTransfer(to, m),
+        deferAppend: (to, m) => snapshotTransfers?.sender.deferAppend(to, m) ?? false,
         currentSenderId: () => snapshotTransfers?.receiver.currentSenderId() ?? 0,
         endBackoff: (id) => snapshotTransfers?.sender.endBackoff(id),
       },

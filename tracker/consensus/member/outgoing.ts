@@ -105,7 +105,10 @@ export class OutgoingMessages {
   }
 
   private sendNow(to: number, message: Uint8Array): void {
-    if (!this.member.isMemberVersionTooOld(to)) this.member.options.transport.send(to, message)
+    const { transport, snapshotTransport } = this.member.options
+    if (this.member.isMemberVersionTooOld(to)) return
+    const isDeferred = raftMessageType(message) === MSG_APP && snapshotTransport?.deferAppend?.(to, message)
+    if (!isDeferred) transport.send(to, message)
   }
 
   private sendSnapshot(to: number, message: Uint8Array, nowMs: number): void {

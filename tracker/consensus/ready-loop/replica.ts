@@ -62,7 +62,8 @@ export type ReplicaOptions = {
 const CORE_ENTRY_CACHE_BYTES = 2 * 1024 * 1024
 /** Raft flow control: limits on message size, uncommitted data, and unacknowledged appends per member. */
 const RAFT_CORE_LIMITS = {
-  maxSizePerMessageBytes: 256 * 1024,
+  // Probes pass between the appends of a paced backlog, so one append must not occupy a narrow line for long.
+  maxSizePerMessageBytes: 16 * 1024,
   maxUncommittedBytes: 4 * 1024 * 1024,
   maxInflightMessages: 64,
   maxInflightBytes: 8 * 1024 * 1024,

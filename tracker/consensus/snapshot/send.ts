@@ -25,9 +25,12 @@ import {
  */
 const LOG_RETENTION_AFTER_SEND_MS = 30_000
 
+/** A shorter append is no backlog. Raft fills the appends of a backlog to twice this size. */
+const MIN_BACKLOG_APPEND_BYTES = 8 * 1024
+
 export type TransferSenderOptions = {
   readonly log: LogStore
-  readonly transport: Pick<ClusterTransport, 'openStream'>
+  readonly transport: Pick<ClusterTransport, 'openStream' | 'send'>
   readonly pacer: BulkPacer
   readonly now: () => number
   /** Yields to other work: `setImmediate` in production, the next event in the simulator. */
@@ -53,6 +56,8 @@ export class TransferSender {
   private readonly options: TransferSenderOptions
   private readonly sendSchedule = new SendSchedule()
   private readonly logRetentionByMemberId = new Map<number, LogEntryRetention>()
+  /** The appends that wait for the pacer, oldest first. Raft's flow control limits them. */
+  private readonly backlogByMemberId = new Map<number, Uint8Array[]>()
 
   constructor(options: TransferSenderOptions) {
     this.options = options
@@ -72,6 +77,29 @@ export class TransferSender {
       release: this.options.retainLogEntriesAfter(named.record.index),
       releaseAtMs: Number.POSITIVE_INFINITY,
     })
+  }
+
+  /**
+   * Takes an append for later sending and returns true, if it belongs to the backlog that has built up during
+   * a snapshot. On a narrow line, that backlog would fill the queue as the snapshot itself would.
+   */
+  deferAppend(to: number, message: Uint8Array): boolean {
+    const backlog = this.backlogByMemberId.get(to)
+    if (backlog !== undefined) backlog.push(Uint8Array.from(message))
+    else if (message.length < MIN_BACKLOG_APPEND_BYTES || !this.logRetentionByMemberId.has(to)) return false
+    else void this.sendBacklog(to, [Uint8Array.from(message)])
+    return true
+  }
+
+  private async sendBacklog(to: number, backlog: Uint8Array[]): Promise<void> {
+    const { pacer, transport } = this.options
+    this.backlogByMemberId.set(to, backlog)
+    for (let message = backlog.shift(); message !== undefined; message = backlog.shift()) {
+      await pacer.admit(message.length)
+      if (this.backlogByMemberId.get(to) !== backlog) return
+      transport.send(to, message)
+    }
+    this.backlogByMemberId.delete(to)
   }
 
   /**
@@ -101,6 +129,7 @@ export class TransferSender {
     this.sendSchedule.cancelTransfersExceptTo(members)
     for (const to of [...this.logRetentionByMemberId.keys()])
       if (members === null || !members.has(to)) this.releaseEntries(to)
+    for (const to of this.backlogByMemberId.keys()) if (!members?.has(to)) this.backlogByMemberId.delete(to)
   }
 
   /** Makes a failed transfer to member `to` due now. */

@@ -89,6 +89,21 @@ test('a snapshot counts as arriving only while its stream is new or its parts ke
   assert.deepEqual(senderIds, [1, 1, 0, 1, 1])
 })
 
+test('the backlog of appends after a snapshot waits for the pacer, in order, until leadership is lost', async () => {
+  const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(2, 200))
+  await runTransfer(w)
+  const [short, long] = [new Uint8Array(100), new Uint8Array(16_000)]
+  const defer = (to: number, ...appends: Uint8Array[]) =>
+    appends.map((append) => w.sender.deferAppend(to, append))
+  assert.deepEqual(defer(3, long), [false])
+  assert.deepEqual(defer(2, short, long, short), [false, true, true])
+  await new Promise(setImmediate)
+  assert.deepEqual(defer(2, short, long), [false, true])
+  w.sender.cancelTransfersExceptTo(null)
+  await new Promise(setImmediate)
+  assert.deepEqual(w.sentAppends, [long, short])
+})
+
 test('a broken snapshot stream resumes at the first part that the receiver lacks', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(20, 200))
   w.pendingFaults.push('ok', 'ok', 'ok', 'break')
