@@ -24,7 +24,7 @@ type Network = {
   readonly isDownlink?: boolean
 }
 
-/** Sends for `durationMs` from some senders, and returns each one's share of the line and the longest queue. */
+/** Sends for `durationMs`, and returns each sender's share of the line and the longest queue. */
 async function transfer(network: Network, durationMs: number, senderCount = 1) {
   const { mbit, roundTripsMs, jitterMs = 0, busyMs = 0, loss = 0, isDownlink = false } = network
   const [clock, random, rate] = [new VirtualClock(), new Random(1), mbit * BYTES_PER_MS_PER_MBIT]

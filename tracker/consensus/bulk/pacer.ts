@@ -49,7 +49,7 @@ export class BulkPacer {
     return pieceBytesAt(this.bytesPerMs)
   }
 
-  /** Returns to the initial rate. Call it before each transfer, which may take a narrower line than the last. */
+  /** Returns to the initial rate. Call it before each transfer, which may take a narrower line. */
   restart(): void {
     for (const path of this.paths) path.restart()
     const nowMs = this.options.now()

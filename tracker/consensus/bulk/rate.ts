@@ -12,11 +12,11 @@ export const PIECE_MS = 20
 const MIN_PIECE_BYTES = 4096
 /** Any line carries this much without a noticeable queue. */
 const INITIAL_WINDOW_BYTES = 8192
-/** A longer queue shrinks the window. It is above the usual jitter, and far below the limit of a good link. */
+/** A longer queue shrinks the window. This is far below the limit of a good link. */
 const MAX_QUEUE_MS = 50
 /**
  * On a busy machine, round trips vary by more than that without any queue. So a delay of this multiple of the
- * jitter (RFC 3550, section 6.4.1) is no queue either. No difference adds more than the maximum to the jitter.
+ * jitter (RFC 3550, section 6.4.1) is no queue either. The maximum limits each sample of the jitter.
  */
 const [JITTER_FACTOR, JITTER_GAIN, MAX_JITTER_MS] = [3, 1 / 8, 100]
 /** The queue is the shortest of this many round trips, which filters out jitter and resent packets. */

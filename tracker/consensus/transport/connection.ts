@@ -55,7 +55,7 @@ export class FramedConnection {
   private readonly decoder = new FrameDecoder(MAX_HANDSHAKE_BODY_BYTES)
   private readonly events: ConnectionEvents
   private readonly now: () => number
-  /** The writes that are delayed or split, and those behind them. Each starts when the previous one has ended. */
+  /** The writes that are delayed or split, and those behind them. They run one at a time. */
   private slowWriteCount = 0
   private lastSlowWrite = Promise.resolve()
   private isOpen = true
@@ -111,8 +111,8 @@ export class FramedConnection {
   }
 
   /**
-   * Like `flush`, but writes the pieces that `split` yields, while later frames wait. Resolves when the socket
-   * has taken the last piece, or the connection has closed.
+   * Like `flush`, but writes the pieces that `split` yields, while later frames wait. Resolves when the
+   * socket has taken the last piece, or the connection has closed.
    */
   async flushInPieces(split: Split): Promise<void> {
     const batch = this.takeBatch(Number.POSITIVE_INFINITY)

@@ -149,7 +149,7 @@ export class PeerConnections {
   }
 
   sendProbe(channel: Channel, body: Uint8Array): void {
-    // Probes would collect behind each chunk, and then fill a narrow line at once. They do not count meanwhile.
+    // Probes would collect behind each chunk, and then fill a narrow line. They do not count meanwhile.
     if (channel === BULK_CHANNEL && this.outgoingStreams.hasAcceptedStream) return
     this.sendDroppableFrame(channel, PROBE_FRAME, body)
   }

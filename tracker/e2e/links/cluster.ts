@@ -175,7 +175,7 @@ export class Cluster {
     }
   }
 
-  /** Runs `skep ctl` against a replica, and returns its output. From a `host`, it uses the cluster's links. */
+  /** Runs `skep ctl` against a replica, and returns its output. From a `host`, it uses the links. */
   runCtl({ address, controlPort }: Replica, args: readonly string[], host?: Host): Promise<string> {
     const flags = toFlags({
       'control-host': address,

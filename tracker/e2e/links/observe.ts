@@ -1,5 +1,5 @@
-// Observes a cluster during planned work. It prints the elections, failed joins, health and transfer rate, and
-// compares them with the bounds.
+// Observes a cluster during planned work. It prints the elections, failed joins, health and transfer rate,
+// and compares them with the bounds.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { RESPONSE_TIMEOUT_MS } from '@skep/testing/harness/cluster/client.ts'

@@ -76,7 +76,7 @@ export const PLANNED_SCENARIOS: Record<string, Scenario> = {
   },
 }
 
-/** The first replica returns and needs a snapshot. `meanwhile` starts a second transfer over the same line. */
+/** The first replica returns and needs a snapshot. `meanwhile` starts a second transfer on that line. */
 function snapshot(conditions: Conditions, meanwhile?: (cluster: Cluster) => Promise<Transferred>): Scenario {
   const run = async (cluster: Cluster): Promise<void> => {
     const { replicas } = cluster
@@ -138,7 +138,7 @@ function backup(conditions: Conditions, number: number): Scenario {
   return { hostCount: REPLICA_COUNT + 1, run }
 }
 
-/** A second shard gets half of the slots. Its leader's uplink is the limit, as it carries a copy per follower. */
+/** A second shard gets half of the slots. Its leader's uplink, with a copy per follower, is the limit. */
 function migration(conditions: Conditions): Scenario {
   const run = async (cluster: Cluster): Promise<void> => {
     const { replicas } = cluster

@@ -201,6 +201,7 @@ export class SimShard {
   learner: SimReplica
   leader: SimReplica | null = null
   entryCountAtElection = 0
+  private lastImportDelay: Promise<unknown> = Promise.resolve()
   isLost = false
   /** The first replicas are the members. After a recovery, the others must join again. */
   memberCount = 3
@@ -270,7 +271,10 @@ export class SimShard {
     deployment.onStep(`before ${command}`, this)
     const isSlow =
       deployment.isNetworkFaulty && deployment.random.chance(command === deployment.slowCommand ? 0.6 : 0.01)
-    await deployment.sleep(deployment.random.between(1, isSlow ? 2000 : 10))
+    let delay: Promise<unknown> = deployment.sleep(deployment.random.between(1, isSlow ? 2000 : 10))
+    // Imports overlap, and rely on the log to keep their order.
+    if (command === 'import') delay = this.lastImportDelay = Promise.all([this.lastImportDelay, delay])
+    await delay
     const isLeader = (): boolean => wasLeader && this.leader === replica && this.term === term
     // The entry of a leader that has just failed may have reached a majority.
     if (isLeader() || (wasLeader && this.term === term && deployment.random.chance(0.5))) {
