@@ -30,7 +30,7 @@ const JOIN_INTERVAL_MS = 100
 /** Once a second, each replica gets a burst of joins, whose append needs more than one full packet. */
 const [JOINS_PER_BURST, INTERVALS_PER_BURST] = [31, 10]
 /** Far above every bound, so that a failure shows by how much the bound was missed. */
-export const GIVE_UP_AFTER_MS = 400_000
+const GIVE_UP_AFTER_MS = 400_000
 /** A fault is observed for at least this long, because its effect can come late. */
 const MIN_OBSERVATION_MS = 10_000
 const POLL_INTERVAL_MS = 500
