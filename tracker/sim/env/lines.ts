@@ -1,9 +1,9 @@
 // The physical side of a simulated network: distances, packet loss, and an uplink for each machine. All of a
 // machine's connections share its uplink and that uplink's one queue.
 //
-// Connections behave like TCP with loss-based congestion control, such as cubic. A sender with much data keeps
-// the queue full, so that the messages of other connections wait for the whole queue. A lost packet is sent
-// again after the retransmission timeout, and delays everything behind it on its connection.
+// Connections behave like TCP with loss-based congestion control, such as cubic. A sender with much data
+// keeps the queue full, so that the messages of other connections wait for the whole queue. A lost packet is
+// sent again after the retransmission timeout, and delays everything behind it on its connection.
 
 import type { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
@@ -30,7 +30,7 @@ const [PACKET_BYTES, PACKET_OVERHEAD_BYTES] = [1448, 66]
 const MIN_RETRANSMISSION_MARGIN_MS = 200
 /** A new connection needs the handshakes of TCP and TLS, and the members' hello. */
 const HANDSHAKE_ROUND_TRIPS = 3
-/** A long message enters the queue in pieces of this share of it, between which other messages can enter. */
+/** A long message enters the queue in pieces of this share of it. Other messages can enter in between. */
 const PIECE_SHARE = 1 / 16
 
 type Connection = {

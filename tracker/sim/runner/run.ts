@@ -23,7 +23,7 @@ export type RunOptions = {
   readonly injectedBug: InjectedBug | null
   /** The faults to inject, or null to draw them from the seed. */
   readonly faults: readonly Fault[] | null
-  /** `safety`, the default, has the faults of faults.ts. `planned` has none, and the others have those of member-faults.ts. */
+  /** `safety` (default) has the faults of faults.ts. The others have none or those of member-faults.ts. */
   readonly mode?: RunMode
   readonly printTraceLine: ((line: string) => void) | null
 }

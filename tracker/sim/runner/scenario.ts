@@ -1,4 +1,4 @@
-// What the scenarios in liveness.ts, sequences.ts and planned.ts share: running a cluster for a time, under a check.
+// What the scenarios of all modes but `safety` share: running a cluster for a time, under a check.
 
 import type { Random } from '@skep/testing/sim/random.ts'
 import type { Cluster } from '../cluster.ts'

@@ -1,3 +1,5 @@
+// Tests an export that takes several steps, between which the table changes.
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../accounting/fixtures/site.ts'

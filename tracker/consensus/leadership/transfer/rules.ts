@@ -21,7 +21,7 @@ const PRESENT_FAULT_MS = 10_000
 /** Another voter, as the leader sees it. */
 export type Voter = {
   readonly id: number
-  /** It is active, nearly caught up, able to write to its disk, not cut off, and not about to stop or leave. */
+  /** It is active, nearly caught up and able to write. It is not cut off, stopping or leaving. */
   readonly isAvailable: boolean
   /**
    * Its disk compared with the leader's. `faster` means that a majority is much faster, and it is one of

@@ -1128,7 +1128,7 @@ export declare type Link = Message<"skep.cluster.v1.Link"> & {
   /**
    * Why the probes are late. Empty if they are not.
    * "silent": No probe returns.
-   * "slow": The round trip takes more than 0.4 times --keepalive.
+   * "slow": The round trip takes more than half of --keepalive.
    * "connection": One of the connections is stuck.
    * "large packets": Only large probes fail, as with a wrong MTU.
    * "intermittent": Some probes are late, as with packet loss.
@@ -1182,7 +1182,7 @@ export declare type LinkJson = {
   /**
    * Why the probes are late. Empty if they are not.
    * "silent": No probe returns.
-   * "slow": The round trip takes more than 0.4 times --keepalive.
+   * "slow": The round trip takes more than half of --keepalive.
    * "connection": One of the connections is stuck.
    * "large packets": Only large probes fail, as with a wrong MTU.
    * "intermittent": Some probes are late, as with packet loss.
