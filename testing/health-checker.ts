@@ -59,7 +59,7 @@ export class HealthChecker {
     return probe
   }
 
-  /** Records a new process. Rule 2 does not hold it to account for the requests before its first success. */
+  /** Records a new process. Rule 2 holds it to account only for the requests after its first success. */
   addRestart(replica: string, atMs: number): void {
     this.restartsByReplica.getOrInsert(replica, []).push(atMs)
   }
@@ -81,7 +81,7 @@ export class HealthChecker {
   }
 
   private contradictionOf(reading: Reading): string {
-    const { replica, display, text, members } = reading
+    const { replica, display, text, members, fromMs } = reading
     const key = `${replica} ${display}`
     const falseOutages = (this.falseOutagesByDisplay.get(key) ?? 0) + 1
     this.falseOutagesByDisplay.delete(key)
@@ -97,10 +97,12 @@ export class HealthChecker {
         ? `at least ${100 * MIN_FAILED_SHARE} % of the clients had failed for 10 s at ${unreliable}`
         : ''
     }
+    // A new process cannot know of the requests that failed while its replica was down.
+    const isNew = this.restartsByReplica.get(replica)?.some((ms) => ms <= fromMs && ms > fromMs - FAILURE.forMs)
     const isWrong =
       text === 'healthy' ||
       (text.includes('all torrents are served') &&
-        (failing.includes(replica) || !this.hasAnySuccess(reading)))
+        ((failing.includes(replica) && !isNew) || !this.hasAnySuccess(reading)))
     return isWrong ? `clients had failed for 10 s at ${failing.join(', ')}` : ''
   }
 

@@ -54,8 +54,9 @@ export class Path {
   /** Earlier pings have seen the queue for which the window has already shrunk. */
   private drainedAtMs = Number.NEGATIVE_INFINITY
 
-  /** Starts again with a small window, because a new transfer may take a narrower line. */
+  /** Starts again with a small window, because a new transfer may take a narrower line or a longer route. */
   restart(): void {
+    this.shortestMs = [Infinity, Infinity]
     this.windowBytes = INITIAL_WINDOW_BYTES
     this.shrunkAtMs = Number.NEGATIVE_INFINITY
   }

@@ -64,7 +64,6 @@ export class CalmChecker {
   }
 
   private checkEvent(node: SimulatedNode, kind: string, name: string, detail: string): void {
-    if (process.env.EV) console.log(Math.round(this.cluster.clock.now()), node.name, kind, name, detail) // DEBUG
     if (kind === 'transfer') this.transferCount++
     const isNeeded = (): boolean => /stops|leaving/.test(detail) && this.neededTransferCount-- > 0
     if (kind === 'transfer failed' || (kind === 'transfer' && !/higher ID/.test(detail) && !isNeeded()))
