@@ -22,11 +22,13 @@ type Network = {
   readonly loss?: number
   /** If true, the narrow line is the first member's downlink, so only its pings wait in the queue. */
   readonly isDownlink?: boolean
+  /** The member that gets the data. Without one, the data is a backup. */
+  readonly recipientId?: number
 }
 
 /** Sends for `durationMs`, and returns each sender's share of the line and the longest queue. */
 async function transfer(network: Network, durationMs: number, senderCount = 1) {
-  const { mbit, roundTripsMs, jitterMs = 0, busyMs = 0, loss = 0, isDownlink = false } = network
+  const { mbit, roundTripsMs, jitterMs = 0, busyMs = 0, loss = 0, isDownlink = false, recipientId } = network
   const [clock, random, rate] = [new VirtualClock(), new Random(1), mbit * BYTES_PER_MS_PER_MBIT]
   let [drainedAtMs, longestQueueMs] = [0, 0]
   const enqueue = (bytes: number) => (drainedAtMs = Math.max(drainedAtMs, clock.now()) + bytes / rate)
@@ -59,9 +61,9 @@ async function transfer(network: Network, durationMs: number, senderCount = 1) {
   })
   const shares = Array.from({ length: senderCount }, () => 0)
   const send = async (sender: number): Promise<void> => {
-    pacer.restart()
+    pacer.restart(recipientId)
     for (;;)
-      for await (const { length } of pacer.split(PART)) {
+      for await (const { length } of pacer.split(PART, recipientId)) {
         if (enqueue(length) > durationMs) return
         shares[sender]! += length / rate / durationMs
       }
@@ -106,6 +108,13 @@ test('yields to a queue that only one member sees, even if a nearer one sees non
 test('reaches the rate of a LAN within a fraction of a second', async () => {
   const { share } = await transfer({ mbit: 1000, roundTripsMs: () => [0.3, 0.3] }, 1000)
   assert.ok(share > 0.7, `share ${share}`)
+})
+
+test('a member with a bad link does not slow the data for another member', async () => {
+  for (const rttMs of [1500, Infinity]) {
+    const { share } = await transfer({ mbit: 100, roundTripsMs: () => [0.3, rttMs], recipientId: 0 }, 5000)
+    assert.ok(share > 0.7, `share ${share} at ${rttMs} ms`)
+  }
 })
 
 test('does not take the delays of busy processors for a queue', async () => {

@@ -7,6 +7,8 @@ import { MIN_BYTES_PER_MS, Path, PIECE_MS, pieceBytesAt, updateSharedRate } from
 
 /** A sender that is this late, as after a timer, may catch up. */
 const MAX_LATENESS_MS = 5
+/** A member counts as a recipient for this long after each piece, which outlasts the wait for the next. */
+const RECIPIENT_MS = 10_000
 
 export type BulkPacerOptions = {
   readonly now: () => number
@@ -33,6 +35,7 @@ export class BulkPacer {
   private readonly options: BulkPacerOptions
   private readonly pathsByRecipient = new Map<BulkProgress, Path>()
   private pathsByMemberId = new Map<number, Path>()
+  private readonly lastPieceAtMsByMemberId = new Map<number, number>()
   /** The bytes that have been sent ahead of the rate, as of `updatedAtMs`. */
   private aheadBytes = 0
   private updatedAtMs = Number.NEGATIVE_INFINITY
@@ -49,10 +52,14 @@ export class BulkPacer {
     return pieceBytesAt(this.bytesPerMs)
   }
 
-  /** Returns to the initial rate. Call it before each transfer, which may take a narrower line. */
-  restart(): void {
-    for (const path of this.paths) path.restart()
+  /**
+   * Returns to the initial rate. Call it before each transfer, which may take a narrower line. Here and below,
+   * `memberId` is the recipient, if that is a member.
+   */
+  restart(memberId?: number): void {
+    for (const path of this.allPaths) path.restart()
     const nowMs = this.options.now()
+    if (memberId !== undefined) this.lastPieceAtMsByMemberId.set(memberId, nowMs)
     this.ping(nowMs)
     this.update(nowMs)
   }
@@ -101,17 +108,18 @@ export class BulkPacer {
   }
 
   /** Yields `bytes` in pieces, each when it may be sent. */
-  async *split(bytes: Uint8Array): AsyncGenerator<Uint8Array> {
+  async *split(bytes: Uint8Array, memberId?: number): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < bytes.length; ) {
       const piece = bytes.subarray(at, at + this.pieceBytes)
-      await this.admit(piece.length)
+      await this.admit(piece.length, memberId)
       at += piece.length
       yield piece
     }
   }
 
   /** Resolves when a piece may be sent, with true if it had to wait for the rate. */
-  admit(byteCount: number): Promise<boolean> {
+  admit(byteCount: number, memberId?: number): Promise<boolean> {
+    if (memberId !== undefined) this.lastPieceAtMsByMemberId.set(memberId, this.options.now())
     return (this.lastTurn = this.lastTurn.then(async () => {
       const { now, pause } = this.options
       let hasWaited = false
@@ -127,12 +135,23 @@ export class BulkPacer {
     }))
   }
 
-  private get paths(): Path[] {
+  private get allPaths(): Path[] {
     return [...this.pathsByMemberId.values(), ...this.pathsByRecipient.values()]
   }
 
+  /**
+   * Returns the paths on which the data can cause a queue. The route of a backup or a migration is unknown.
+   * Data for a member takes that member's path, so the bad link of another member must not slow it.
+   */
+  private pathsInUse(nowMs: number): Path[] {
+    const paths = [...this.lastPieceAtMsByMemberId].flatMap(([id, atMs]) =>
+      nowMs - atMs < RECIPIENT_MS ? (this.pathsByMemberId.get(id) ?? []) : [],
+    )
+    return this.progress.size === 0 && paths.length > 0 ? paths : this.allPaths
+  }
+
   private update(nowMs: number): void {
-    this.bytesPerMs = updateSharedRate(this.paths, nowMs)
+    this.bytesPerMs = updateSharedRate(this.pathsInUse(nowMs), nowMs)
     const leftBytes = this.aheadBytes - this.bytesPerMs * (nowMs - this.updatedAtMs)
     this.aheadBytes =
       this.bytesPerMs === Infinity ? 0 : Math.max(-this.bytesPerMs * MAX_LATENESS_MS, leftBytes)

@@ -95,7 +95,7 @@ export class TransferSender {
     const { pacer, transport } = this.options
     this.backlogByMemberId.set(to, backlog)
     for (let message = backlog.shift(); message !== undefined; message = backlog.shift()) {
-      await pacer.admit(message.length)
+      await pacer.admit(message.length, to)
       if (this.backlogByMemberId.get(to) !== backlog) return
       transport.send(to, message)
     }
@@ -165,7 +165,7 @@ export class TransferSender {
   private async streamParts(s: OutgoingSnapshot, out: OutgoingStream): Promise<boolean> {
     const first = await out.firstNeededChunk
     const { pacer } = this.options
-    pacer.restart()
+    pacer.restart(s.to)
     let number = 0
     if (first !== NO_DATA_NEEDED_PART_NUMBER)
       for await (const part of packChunksIntoParts(
@@ -174,7 +174,7 @@ export class TransferSender {
       )) {
         if (!this.sendSchedule.isTransferStillActive(s)) return false
         const isNew = number++ >= first
-        if (isNew) await out.write(part, (bytes) => pacer.split(bytes))
+        if (isNew) await out.write(part, (bytes) => pacer.split(bytes, s.to))
         this.sendSchedule.recordProgress(s, part.byteLength, isNew)
         await this.options.yieldToEventLoop()
       }
