@@ -175,8 +175,9 @@ export class LinkRecord {
   }
 
   /** The round trip of the path itself. A lost packet delays only one of the connections. */
-  get pathRoundTripMs(): number {
-    return Math.min(...this.channels.map(({ rttMs }) => rttMs))
+  private get pathRoundTripMs(): number {
+    const measured = this.channels.filter(({ confirmedAtMs }) => Number.isFinite(confirmedAtMs))
+    return measured.length === 0 ? 0 : Math.min(...measured.map(({ rttMs }) => rttMs))
   }
 
   measure(nowMs: number): LinkMeasurement {

@@ -42,7 +42,8 @@ class Members {
       otherMemberIds: () => ids.filter((other) => other !== id),
       term: () => 1,
       isServed: () => true,
-      snapshotSenderId: () => 0,
+      snapshotSenderId: () =>
+        this.faults.some(({ command, args }) => command === 'snapshot' && args[0] === `${id}`) ? 1 : 0,
       sendProbe: (to, channel, body) => this.send(id, to, channel, body),
       onChange: () => {},
     })
