@@ -255,6 +255,8 @@ export class LinkRecord {
       this.cause = 'intermittent'
       this.hasRelapsed = this.spell !== null
     } else if (nowMs - this.lastSeenCause.sinceMs >= duration * this.unitMs) this.cause = cause
+    // A new link has become bad before any one cause has lasted.
+    else if (this.badMs >= 0) this.cause ||= 'intermittent'
   }
 
   private recordLateness(nowMs: number, isFault: boolean): Spell {
