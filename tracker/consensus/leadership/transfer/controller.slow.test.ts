@@ -103,6 +103,16 @@ test('a voter that stops or leaves the voters is no target', async () => {
   )
 })
 
+test('a voter that waits for a snapshot is no target, however few entries it lacks', async () => {
+  const snapshotTransport = { sendSnapshot() {}, currentSenderId: () => 0, endBackoff() {} }
+  const c = await start(3, { snapshotLogBytes: 512, snapshotTransport })
+  c.kill(1)
+  await run(c, 5000, 2)
+  await c.restart(1)
+  assert.ok((await run(c, 7000, 2))['snapshot sent'])
+  assert.equal(canSucceedLeader(c, 1), false)
+})
+
 test('a transfer for a bad link that keeps failing is not repeated without end', async () => {
   const c = await start(5)
   void request(c, 4)

@@ -278,7 +278,7 @@ export class LeadershipTransfers {
     return {
       ...this.member.connectivity(nowMs),
       leaderId: options.memberId,
-      others: voters.map(({ id, match, recentActive }) => {
+      others: voters.map(({ id, match, recentActive, state }) => {
         const silentMs = nowMs - (peers.respondedAtMs.get(id) ?? -Infinity)
         const isSimilar = writeTimer.isMatchedBy(peers.contactOf(id)?.writeTimeMs ?? 0)
         return {
@@ -287,6 +287,7 @@ export class LeadershipTransfers {
           isAvailable:
             (recentActive || silentMs < options.keepaliveMs / 2) &&
             match + MAX_NEXT_LEADER_LAG_ENTRIES >= replica.status.lastIndex &&
+            state !== 'snapshot' &&
             diskHealth.canWriteToDisk(id, nowMs) &&
             !ignoredVoters.has(id) &&
             !links.isStopping(id, nowMs) &&
