@@ -12,7 +12,7 @@ import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
 import { copyHybrids } from './hybrid-move.ts'
 import { LoadMeter } from './load.ts'
-import { handOverAccounting, migrateSlots, nextOwnMove, TargetFull } from './migration.ts'
+import { handOverAccounting, isReadyToImport, migrateSlots, nextOwnMove, TargetFull } from './migration.ts'
 import { type ShardHost, ShardNode } from './node.ts'
 import { ShardRequestError } from './plan.ts'
 
@@ -182,7 +182,7 @@ export class ShardController {
         else if (purgeCursor !== null) await node.commit({ action: 'purge' })
         else if (findShard(topology, routes.localShard)?.phase === 'retiring')
           return await handOverAccounting(node)
-        else if (move === null || move.to !== target) return
+        else if (move === null || move.to !== target || !(await isReadyToImport(node, move.to))) return
         else {
           progress ??= host.bulkPacer.start('migration', `shard ${target}`, 0)
           const moved = migrateSlots(node, move, this.loadMeter.currentRate, progress)

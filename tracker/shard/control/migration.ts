@@ -38,9 +38,14 @@ export function nextOwnMove(node: ShardNode): SlotMove | null {
   return next?.from === routes.localShard ? next : null
 }
 
+export async function isReadyToImport(node: ShardNode, shard: number): Promise<boolean> {
+  const { importBlocker, config } = await node.gossipWith(shard)
+  return importBlocker === '' && !isConfigBehind(config, configProgressOf(node.host.table.store))
+}
+
 /**
- * Moves the first slots of `move`. Resolves with false if the target is not ready. After a rejection the
- * slots may still be frozen, and the caller must abort the migration.
+ * Moves the first slots of `move` to a target that is ready. Resolves with false if they cannot be frozen.
+ * After a rejection the slots may still be frozen, and the caller must abort the migration.
  */
 export async function migrateSlots(
   node: ShardNode,
@@ -50,9 +55,6 @@ export async function migrateSlots(
 ): Promise<boolean> {
   const { routes, host } = node
   const term = host.leaderTerm()
-  const target = await node.gossipWith(move.to)
-  if (target.importBlocker !== '' || isConfigBehind(target.config, configProgressOf(host.table.store)))
-    return false
   const { peerCount, torrentCount, accounts, sessions } = host.table.store
   const slotCount = routes.owners().filter((owner) => owner === move.from).length
   const recordCount = peerCount + torrentCount + accounts.state.highWater + sessions.state.highWater

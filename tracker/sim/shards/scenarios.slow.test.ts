@@ -338,3 +338,15 @@ test('requests that pile up behind a slow one are limited, and none runs after i
   assert.match(messages[0]!, /changes of the shards already wait/)
   assert.equal(scenario.routes.topology()!.pauseReason, '')
 })
+
+test('a migration whose target is not ready does not slow the other transfers', async (t) => {
+  const scenario = new Scenario()
+  const { node } = (await scenario.register(1)).leader!.controller!
+  const ownGossip = node.ownGossip.bind(node)
+  t.mock.method(node, 'ownGossip', () => ({ ...ownGossip(), importBlocker: 'it is busy' }))
+  const restart = t.mock.method(scenario.first.leader!.controller!.node.host.bulkPacer, 'restart')
+  await scenario.request({ action: 'add', shards: [1] })
+  await scenario.runUntil(() => false, scenario.clock.now() + 3000)
+  assert.notEqual(scenario.routes.pendingMoves().length, 0)
+  assert.equal(restart.mock.callCount(), 0)
+})
