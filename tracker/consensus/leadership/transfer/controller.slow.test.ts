@@ -96,7 +96,8 @@ test('a voter that stops or leaves the voters is no target', async () => {
     transition: 'joint-explicit',
     context: new Uint8Array(),
   })
-  await run(c, 500)
+  // This network reorders frames, so the announcement may count only with the next probe.
+  await run(c, 700)
   assert.deepEqual(
     [1, 2, 3].map((id) => canSucceedLeader(c, id)),
     [false, false, true],
