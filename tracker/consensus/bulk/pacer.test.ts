@@ -15,6 +15,8 @@ type Network = {
   readonly mbit: number
   /** Returns the round trip to each connected member without a queue. Infinity means that it is silent. */
   readonly roundTripsMs: (nowMs: number) => readonly number[]
+  /** The round trip of the transport's own pings, some time before the transfer. */
+  readonly earlierRoundTripMs?: number
   readonly jitterMs?: number
   /** The mean time for which each process waits for a busy processor, before it runs for 3 ms. */
   readonly busyMs?: number
@@ -59,6 +61,8 @@ async function transfer(network: Network, durationMs: number, senderCount = 1) {
         return id
       }),
   })
+  for (const [id, rttMs] of roundTripsMs(0).entries())
+    for (const ms of network.earlierRoundTripMs ? [network.earlierRoundTripMs, rttMs] : []) pacer.addPong(id, -ms)
   const shares = Array.from({ length: senderCount }, () => 0)
   const send = async (sender: number): Promise<void> => {
     pacer.restart(recipientId)
@@ -136,6 +140,12 @@ test('keeps the minimum rate while a member is silent, and speeds up once it is 
     15_000,
   )
   assert.ok(dead.share > 0.6, `share ${dead.share}`)
+})
+
+test('a route that has become longer before the transfer is no queue', async () => {
+  const { share, longestQueueMs } = await transfer({ mbit: 20, roundTripsMs: () => [80, 80], earlierRoundTripMs: 1 }, 6000)
+  assert.ok(share > 0.5, `share ${share}`)
+  assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
 })
 
 test('takes a lasting delay for distance, and not for a queue', async () => {

@@ -56,7 +56,7 @@ export class Path {
 
   /** Starts again with a small window, because a new transfer may take a narrower line or a longer route. */
   restart(): void {
-    this.shortestMs = [Infinity, Infinity]
+    this.shortestMs = [this.newResponse?.rttMs ?? this.roundTripsMs[0] ?? Infinity, Infinity]
     this.windowBytes = INITIAL_WINDOW_BYTES
     this.shrunkAtMs = Number.NEGATIVE_INFINITY
   }

@@ -18,10 +18,13 @@ const BUSY_REQUEST_RATE = 100
 const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
 /** A migration has only the data that the pacer sends in this time, because requests for its slots wait. */
-const MAX_COPY_MS = 1000
+const MAX_COPY_MS = 1500
+/** The line's rate is unknown at first, so each migration has at most this much more than all before it. */
+const FIRST_MIGRATION_BYTES = 32_768
 /** About the size of an exported torrent, peer, account or session. */
 const BYTES_PER_RECORD = 64
-const MAX_IMPORTS_IN_FLIGHT = 32
+/** Together they stay below Raft's limit on uncommitted data. */
+const MAX_IMPORTS_IN_FLIGHT = 24
 /** A busy shard pauses after a migration for this multiple of the time for which its slots were frozen. */
 const PAUSE_FACTOR = 4
 const MAX_PAUSE_MS = 1000
@@ -67,7 +70,8 @@ export async function migrateSlots(
   const pacedCount = Math.ceil((MAX_COPY_MS * host.bulkPacer.bytesPerMs) / bytesPerSlot)
   // A narrow line already keeps the work small.
   const isBusy = requestRate > BUSY_REQUEST_RATE && pacedCount >= maxCount
-  const count = Math.min(maxCount, isBusy ? MAX_SLOTS_PER_MIGRATION.busy : pacedCount)
+  const provenCount = Math.ceil((FIRST_MIGRATION_BYTES + progress.bytes) / bytesPerSlot)
+  const count = Math.min(maxCount, provenCount, isBusy ? MAX_SLOTS_PER_MIGRATION.busy : pacedCount)
   const { topology, lastAttempt } = routes.state()
   // The plan may come from a forced removal.
   assertSameSettings(topology!, [move.from, move.to])
