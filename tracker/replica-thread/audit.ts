@@ -1,5 +1,6 @@
 // Replicates audit events to every member's event log, so that they outlive the replica that received the
-// request. If the proposal is rejected, the event is recorded locally only. Requests do not wait for it.
+// request. An event that is not known to be committed is recorded locally. If it is committed later, this
+// replica shows it twice, with the same time. Requests do not wait for it.
 
 import type { ProposalOutcome } from '../consensus/batches/proposals.ts'
 import type { EventKind, EventLog } from '../consensus/member/events.ts'
@@ -19,7 +20,7 @@ export async function recordAuditEvent(
   propose: ProposeLogEntry | null,
 ): Promise<undefined> {
   const record = { atMs: Date.now(), detail }
-  if (propose === null || (await propose(auditEventEntry(record))) === 'refused')
+  if (propose === null || (await propose(auditEventEntry(record))) !== 'committed')
     addLocalAuditEvent(member, record)
 }
 
