@@ -6,7 +6,7 @@ import { browserCountOf } from '../../swarm/peers/web-peers.ts'
 import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
-/** Number of torrent records scanned per step, which takes about a millisecond. */
+/** Number of torrent records scanned per step, which takes 1 ms, or 8 ms with an access list. */
 const TORRENTS_PER_SCAN_SLICE = 65_536
 
 const NO_COUNTS = {
