@@ -61,8 +61,7 @@ async function transfer(network: Network, durationMs: number, senderCount = 1) {
         return id
       }),
   })
-  for (const [id, rttMs] of roundTripsMs(0).entries())
-    for (const ms of network.earlierRoundTripMs ? [network.earlierRoundTripMs, rttMs] : []) pacer.addPong(id, -ms)
+  if (network.earlierRoundTripMs) pacer.addPong(0, -network.earlierRoundTripMs)
   const shares = Array.from({ length: senderCount }, () => 0)
   const send = async (sender: number): Promise<void> => {
     pacer.restart(recipientId)
@@ -143,7 +142,10 @@ test('keeps the minimum rate while a member is silent, and speeds up once it is 
 })
 
 test('a route that has become longer before the transfer is no queue', async () => {
-  const { share, longestQueueMs } = await transfer({ mbit: 20, roundTripsMs: () => [80, 80], earlierRoundTripMs: 1 }, 6000)
+  const { share, longestQueueMs } = await transfer(
+    { mbit: 20, roundTripsMs: () => [80, 80], earlierRoundTripMs: 1 },
+    6000,
+  )
   assert.ok(share > 0.5, `share ${share}`)
   assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
 })

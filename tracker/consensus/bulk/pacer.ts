@@ -3,7 +3,14 @@
 // too rare to show a queue in time.
 
 import { transferProgress } from './progress.ts'
-import { MIN_BYTES_PER_MS, Path, PIECE_MS, pieceBytesAt, updateSharedRate } from './rate.ts'
+import {
+  MAX_COMMIT_QUEUE_MS,
+  MIN_BYTES_PER_MS,
+  Path,
+  PIECE_MS,
+  pieceBytesAt,
+  updateSharedRate,
+} from './rate.ts'
 
 /** A sender that is this late, as after a timer, may catch up. */
 const MAX_LATENESS_MS = 5
@@ -23,6 +30,8 @@ export type BulkProgress = {
   readonly recipient: string
   readonly startedAtMs: number
   bytes: number
+  /** How long a migration has been copying, without the steps in between. */
+  copyMs: number
   /** An estimate, which the sender may correct. */
   totalBytes: number
 }
@@ -66,9 +75,9 @@ export class BulkPacer {
 
   /** Calls `restart` for a backup or a migration, and lists its progress until `end`. */
   start(kind: BulkProgress['kind'], recipient: string, totalBytes: number): BulkProgress {
-    const progress = { kind, recipient, startedAtMs: this.options.now(), bytes: 0, totalBytes }
+    const progress = { kind, recipient, startedAtMs: this.options.now(), bytes: 0, copyMs: 0, totalBytes }
     this.progress.add(progress)
-    if (kind === 'migration') this.pathsByRecipient.set(progress, new Path())
+    if (kind === 'migration') this.pathsByRecipient.set(progress, new Path(MAX_COMMIT_QUEUE_MS))
     this.restart()
     return progress
   }

@@ -14,6 +14,8 @@ const MIN_PIECE_BYTES = 4096
 const INITIAL_WINDOW_BYTES = 8192
 /** A longer queue shrinks the window. This is far below the limit of a good link. */
 const MAX_QUEUE_MS = 50
+/** The same for the round trip of a commit, which also waits for the disk and for the commit before it. */
+export const MAX_COMMIT_QUEUE_MS = 150
 /**
  * On a busy machine, round trips vary by more than that without any queue. So a delay of this multiple of the
  * jitter (RFC 3550, section 6.4.1) is no queue either. The maximum limits each sample of the jitter.
@@ -37,6 +39,7 @@ type Response = Ping & { readonly rttMs: number }
 
 /** The round trips to one other machine, and the window that they allow. */
 export class Path {
+  private readonly maxQueueMs: number
   private windowBytes = INITIAL_WINDOW_BYTES
   private readonly unanswered: Ping[] = []
   /** The latest round trips, newest first. */
@@ -54,9 +57,14 @@ export class Path {
   /** Earlier pings have seen the queue for which the window has already shrunk. */
   private drainedAtMs = Number.NEGATIVE_INFINITY
 
+  constructor(maxQueueMs = MAX_QUEUE_MS) {
+    this.maxQueueMs = maxQueueMs
+  }
+
   /** Starts again with a small window, because a new transfer may take a narrower line or a longer route. */
   restart(): void {
-    this.shortestMs = [this.newResponse?.rttMs ?? this.roundTripsMs[0] ?? Infinity, Infinity]
+    this.shortestMs = [Infinity, Infinity]
+    this.newResponse = null
     this.windowBytes = INITIAL_WINDOW_BYTES
     this.shrunkAtMs = Number.NEGATIVE_INFINITY
   }
@@ -92,15 +100,17 @@ export class Path {
     const differenceMs = Math.min(MAX_JITTER_MS, Math.abs(rttMs - (this.roundTripsMs[0] ?? rttMs)))
     this.jitterMs += JITTER_GAIN * (differenceMs - this.jitterMs)
     this.roundTripsMs = [rttMs, ...this.roundTripsMs].slice(0, FILTER_LENGTH)
-    this.baseMs = Math.min(...this.shortestMs) + Math.max(0, JITTER_FACTOR * this.jitterMs - MAX_QUEUE_MS)
+    this.baseMs = Math.min(...this.shortestMs) + Math.max(0, JITTER_FACTOR * this.jitterMs - this.maxQueueMs)
     const { baseMs } = this
     const queueMs = Math.min(...this.roundTripsMs) - baseMs
     const [cycleMs, idleCycleMs] = [Math.max(baseMs, rttMs) + PIECE_MS, baseMs + PIECE_MS]
-    if (queueMs > MAX_QUEUE_MS && sentAtMs > this.drainedAtMs) {
-      this.windowBytes *= (DRAIN_FACTOR * idleCycleMs) / (idleCycleMs + queueMs)
+    if (queueMs > this.maxQueueMs && sentAtMs > this.drainedAtMs) {
+      // The waits of a commit must not leave the line idle.
+      const keptMs = this.maxQueueMs - MAX_QUEUE_MS
+      this.windowBytes *= (DRAIN_FACTOR * (idleCycleMs + keptMs)) / (idleCycleMs + queueMs)
       this.shrunkAtMs = nowMs
-      this.drainedAtMs = nowMs + rttMs
-    } else if (rttMs - baseMs <= MAX_QUEUE_MS) {
+      this.drainedAtMs = nowMs + 2 * rttMs
+    } else if (rttMs - baseMs <= this.maxQueueMs) {
       const recovered = Math.min(1, (nowMs - this.shrunkAtMs) / RECOVERY_MS)
       const growthMs = Math.min(idleCycleMs, recovered * MAX_GROWTH_MS)
       const cycleCount = Math.min(1, (sentAtMs - this.previousSentAtMs) / cycleMs)

@@ -17,9 +17,9 @@ import { assertSameSettings } from './plan.ts'
 const BUSY_REQUEST_RATE = 100
 const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
-/** A migration has only the data that the pacer sends in this time, because requests for its slots wait. */
+/** A migration has only the data that can be copied in this time, because requests for its slots wait. */
 const MAX_COPY_MS = 1500
-/** The line's rate is unknown at first, so each migration has at most this much more than all before it. */
+/** The line's rate is unknown at first. Later migrations grow with the rate that the earlier ones have had. */
 const FIRST_MIGRATION_BYTES = 32_768
 /** About the size of an exported torrent, peer, account or session. */
 const BYTES_PER_RECORD = 64
@@ -70,8 +70,9 @@ export async function migrateSlots(
   const pacedCount = Math.ceil((MAX_COPY_MS * host.bulkPacer.bytesPerMs) / bytesPerSlot)
   // A narrow line already keeps the work small.
   const isBusy = requestRate > BUSY_REQUEST_RATE && pacedCount >= maxCount
-  const provenCount = Math.ceil((FIRST_MIGRATION_BYTES + progress.bytes) / bytesPerSlot)
-  const count = Math.min(maxCount, provenCount, isBusy ? MAX_SLOTS_PER_MIGRATION.busy : pacedCount)
+  const provenBytes = progress.bytes * Math.min(1, MAX_COPY_MS / progress.copyMs)
+  const provenCount = Math.ceil(Math.max(FIRST_MIGRATION_BYTES, provenBytes) / bytesPerSlot)
+  const count = Math.min(maxCount, provenCount, isBusy ? MAX_SLOTS_PER_MIGRATION.busy : Infinity)
   const { topology, lastAttempt } = routes.state()
   // The plan may come from a forced removal.
   assertSameSettings(topology!, [move.from, move.to])
@@ -86,7 +87,9 @@ export async function migrateSlots(
   })
   const migration = routes.state().outgoing
   if (migration?.term !== term) return false
+  const copyStartMs = host.nowMs()
   await copySlots(node, migration, progress)
+  progress.copyMs += host.nowMs() - copyStartMs
   node.assertLeader(term)
   const planned = new Set(routes.topology()!.plan.find(({ to }) => to === migration.to)?.slots)
   const isStillPlanned = migration.slots.every((slot) => planned.has(slot))

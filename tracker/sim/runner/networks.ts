@@ -6,6 +6,8 @@ import type { LinesOptions, Path } from '../env/lines.ts'
 
 export type OrdinaryNetwork = LinesOptions & {
   readonly description: string
+  /** The rate of one TCP connection, if loss keeps that below the uplink's. `Lines` does not simulate this. */
+  readonly tcpBytesPerMs?: number
   /** If set, each member is stopped for this long in every 100 ms, as by a container's CPU limit. */
   readonly throttledMs?: number
 }
@@ -13,6 +15,8 @@ export type OrdinaryNetwork = LinesOptions & {
 const BYTES_PER_MS_PER_MBIT = 125
 const LAN_PATH: Path = { roundTripMs: 0.5, jitterMs: 0.1, loss: 0 }
 const FAST_UPLINK = { uplinkBytesPerMs: 100 * BYTES_PER_MS_PER_MBIT, queueMs: 20 }
+/** On a faster one, a transfer would end before its window has grown to the length of the path. */
+const DISTANT_UPLINK = { uplinkBytesPerMs: 10 * BYTES_PER_MS_PER_MBIT, queueMs: 100 }
 /** The round trip between a replica that joins three regions and each of the others. */
 const LEARNER_ROUND_TRIP_MS = 450
 
@@ -22,8 +26,11 @@ export const NETWORKS = {
 
   regions: (random, memberCount) => regions(random, memberCount, [20, 150, 150], { jitterMs: 2, loss: 0 }),
 
-  continents: (random, memberCount) =>
-    regions(random, memberCount, [80, 220, 300], { jitterMs: 40, loss: 0.01 }),
+  continents: (random, memberCount) => ({
+    ...regions(random, memberCount, [80, 220, 300], { jitterMs: 40, loss: 0.01 }),
+    // 1.22 × 1448 bytes / (220 ms × √0.01), by Mathis et al. (1997).
+    tcpBytesPerMs: 80,
+  }),
 
   narrow: (random, memberCount) => {
     const [mbit, roundTripMs] = [random.pick([(memberCount - 1) / 2, 4, 4, 20]), random.pick([2, 30, 100])]
@@ -57,5 +64,5 @@ function regions(
   }
   const [twelve, twentyThree, thirteen] = byThirdRegion
   const description = `round trips of ${twelve} (m1 m2), ${thirteen} (m1 m3) and ${twentyThree} ms (m2 m3), ${quality.jitterMs} ms of jitter and ${100 * quality.loss} % loss`
-  return { description, ...FAST_UPLINK, pathBetween }
+  return { description, ...DISTANT_UPLINK, pathBetween }
 }

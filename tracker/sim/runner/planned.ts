@@ -54,16 +54,18 @@ export function clusterOptionsOf(plan: Plan, memberCount: number): Partial<Clust
   return {
     clientCount: memberCount + 1,
     maxVoters: memberCount,
-    snapshotLogBytes: 64 * 1024,
+    snapshotLogBytes: 32 * 1024,
     snapshotPartBytes: SNAPSHOT_PART_BYTES,
     snapshotBallastBytes: plan.operation === 'backup' ? 0 : bulkBytesOf(plan),
   }
 }
 
+function lineRateOf({ tcpBytesPerMs, uplinkBytesPerMs }: OrdinaryNetwork): number {
+  return tcpBytesPerMs ?? uplinkBytesPerMs
+}
+
 function bulkBytesOf({ operation, network }: Plan): number {
-  return BULK_OPERATIONS.includes(operation)
-    ? Math.min(MAX_BULK_BYTES, BULK_MS * network.uplinkBytesPerMs)
-    : 0
+  return BULK_OPERATIONS.includes(operation) ? Math.min(MAX_BULK_BYTES, BULK_MS * lineRateOf(network)) : 0
 }
 
 export class PlannedScenario extends Scenario {
@@ -170,9 +172,10 @@ export class PlannedScenario extends Scenario {
   private async backup(): Promise<void> {
     const { cluster } = this
     const { nodeNumber, member } = this.random.pick(cluster.nodes)
+    await this.waitFor('a lease', () => member!.hasLease)
     let isDone = false
     const download = async (): Promise<void> => {
-      const { id } = (await member!.call('startBackup', { recipient: 'backup' }))!
+      const { id } = member!.backups!.startBackup({ recipient: 'backup' })!
       addBallastToBackup(member!.backups!, id, bulkBytesOf(this.plan))
       for (;;) {
         const chunk = await member!.call('readBackupChunk', id)
@@ -223,7 +226,7 @@ export class PlannedScenario extends Scenario {
   }
 
   private awaitBulkTransfer(what: string, isDone: () => boolean): Promise<void> {
-    const atFullRateMs = bulkBytesOf(this.plan) / this.plan.network.uplinkBytesPerMs
+    const atFullRateMs = bulkBytesOf(this.plan) / lineRateOf(this.plan.network)
     return this.waitFor(`${what} at half of the line's rate`, isDone, 2 * atFullRateMs + BULK_ALLOWANCE_MS)
   }
 
