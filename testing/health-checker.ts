@@ -98,7 +98,9 @@ export class HealthChecker {
         : ''
     }
     // A new process cannot know of the requests that failed while its replica was down.
-    const isNew = this.restartsByReplica.get(replica)?.some((ms) => ms <= fromMs && ms > fromMs - FAILURE.forMs)
+    const isNew = this.restartsByReplica
+      .get(replica)
+      ?.some((ms) => ms <= fromMs && ms > fromMs - FAILURE.forMs)
     const isWrong =
       text === 'healthy' ||
       (text.includes('all torrents are served') &&
