@@ -62,8 +62,8 @@ export class BulkPacer {
   }
 
   /**
-   * Returns to the initial rate. Call it before each transfer, which may take a narrower line. Here and below,
-   * `memberId` is the recipient, if that is a member.
+   * Returns to the initial rate. Call it before each transfer, which may take a narrower line. Here and
+   * below, `memberId` is the recipient, if that is a member.
    */
   restart(memberId?: number): void {
     for (const path of this.allPaths) path.restart()

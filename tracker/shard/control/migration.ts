@@ -19,7 +19,7 @@ const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
 /** A migration has only the data that can be copied in this time, because requests for its slots wait. */
 const MAX_COPY_MS = 1500
-/** The line's rate is unknown at first. Later migrations grow with the rate that the earlier ones have had. */
+/** The line's rate is unknown at first. Later migrations follow the rate of the earlier ones. */
 const FIRST_MIGRATION_BYTES = 32_768
 /** About the size of an exported torrent, peer, account or session. */
 const BYTES_PER_RECORD = 64

@@ -6,7 +6,7 @@ import type { LinesOptions, Path } from '../env/lines.ts'
 
 export type OrdinaryNetwork = LinesOptions & {
   readonly description: string
-  /** The rate of one TCP connection, if loss keeps that below the uplink's. `Lines` does not simulate this. */
+  /** The rate of one TCP connection, if loss keeps it below the uplink's. `Lines` ignores it. */
   readonly tcpBytesPerMs?: number
   /** If set, each member is stopped for this long in every 100 ms, as by a container's CPU limit. */
   readonly throttledMs?: number
