@@ -141,7 +141,7 @@ test('three replicas see the same peers, lose none when the leader is killed, an
   }
   // The audit record is replicated separately, after the response.
   await until('the audit record', RESPONSE_TIMEOUT_MS, async () =>
-    /audit \(root from 127\.0\.0\.1: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text),
+    /audit \(root from 127\.0\.0\.1 at r\d: AddPasskey name=ada\)/.test((await ctl(follower, 'events')).text),
   )
   assert.match((await ctl(rows[leaderIndex]!, 'remove', 'r9')).text, /r9/)
   assert.match(

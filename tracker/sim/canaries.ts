@@ -105,7 +105,7 @@ const COMPONENT_BUGS: Partial<Record<InjectedBug, (components: ReplicaComponents
   'never-backs-off': ({ member }) => distortLinks(member.links, { faultAgesMs: [], transferCount: 0 }),
   'blames-new-links': ({ member }) =>
     callAfter(member, 'onMemberStarted', (id) =>
-      Object.assign(member.links.recordOf(id) ?? {}, { connectByMs: 0 }),
+      Object.assign(member.links.recordOf(id) ?? {}, { startedAtMs: -Infinity }),
     ),
   'breaks-lease-promise': ({ member }) => (member.candidacy.promiseSupport = () => {}),
   'snapshot-not-isolated': ({ swarmMachine, swarmTable }) =>

@@ -81,8 +81,8 @@ export class LinkRecord {
   private faultsAtMs: number[] = []
   private transfersAtMs: number[] = []
   private cleanStopAtMs = Number.NEGATIVE_INFINITY
-  /** Until this time, a link to a new process is not expected to work. */
-  private connectByMs = 0
+  /** When the present pair of processes began to connect. */
+  private startedAtMs = 0
 
   constructor(id: number, keepaliveMs: number, nowMs: number) {
     this.id = id
@@ -105,8 +105,8 @@ export class LinkRecord {
     const endsSilence = nowMs - (record.received?.atMs ?? -Infinity) > this.maxEchoAgeMs
     record.received = { sentAtMs, atMs: nowMs }
     if (report) this.lastReport = report
-    // An echo from the future is one of an earlier process, whose clock had another origin.
-    if (echo && echo[0] <= nowMs) {
+    // Any other echo is one of an earlier process, whose clock may also have had another origin.
+    if (echo && echo[0] >= this.startedAtMs && echo[0] <= nowMs) {
       const [echoedMs, heldMs] = echo
       record.rttMs = Math.max(0, nowMs - echoedMs - heldMs)
       // The other end holds an echo for longer than an interval only if this member's probes do not arrive.
@@ -131,7 +131,7 @@ export class LinkRecord {
     if (isDiskUnfit || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
     else this.usableAtMs = nowMs
     this.delaysRequests = isDiskUnfit || late.some((channel) => channel !== BULK_CHANNEL)
-    if (this.isConnecting && nowMs < this.connectByMs) this.lateAtMs = nowMs
+    if (this.isConnecting && nowMs < this.startedAtMs + STUCK_AFTER * this.unitMs) this.lateAtMs = nowMs
     else if (cause !== '') {
       const spell = this.recordLateness(nowMs, false)
       spell.isBulkOnly &&= !this.delaysRequests && !areRequestsDelayed
@@ -165,7 +165,7 @@ export class LinkRecord {
     this.channels = CHANNELS.map(newChannelRecord)
     this.lastReport = null
     this.spell = null
-    this.connectByMs = nowMs + STUCK_AFTER * this.unitMs
+    this.startedAtMs = nowMs
     this.hasRelapsed = false
   }
 

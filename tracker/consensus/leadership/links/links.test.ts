@@ -33,7 +33,7 @@ class Members {
     return [monitor, this.nowMs - startedAtMs]
   }
 
-  startMember(id: number): void {
+  startMember(id: number, startedAtMs = this.nowMs): void {
     const { ids, start } = this
     const monitor = new LinkMonitor({
       memberId: id,
@@ -47,7 +47,7 @@ class Members {
       sendProbe: (to, channel, body) => this.send(id, to, channel, body),
       onChange: () => {},
     })
-    this.members.set(id, { monitor, startedAtMs: this.nowMs })
+    this.members.set(id, { monitor, startedAtMs })
   }
 
   run(ms: number, faults: Case[], stepMs = 50): void {
@@ -93,6 +93,7 @@ function describeLink(c: Case, monitor: LinkMonitor, nowMs: number): string {
     lastFaultSeconds: Math.round(link.faultAgesMs[0]! / 1000),
     cause: monitor.recordOf(b)!.measure(nowMs).cause,
     majorityRoundTripMs: monitor.majorityRoundTripMs(nowMs),
+    ownState: monitor.recordOf(b)!.measure(nowMs).state,
     isStopping: monitor.isStopping(b, nowMs),
     handover: monitor.handover?.kind,
   }
@@ -108,7 +109,7 @@ test('the measured links match the cases in testdata/links.txt', () => {
       return describeLink(c, ...members.at(1))
     } else if (c.command === 'restart') {
       const id = Number(c.args[0])
-      members.startMember(id)
+      members.startMember(id, c.args.includes('same-clock') ? 0 : undefined)
       const [monitor, nowMs] = members.at(id === 1 ? 2 : 1)
       if (!c.args.includes('unnoticed')) monitor.recordOf(id)!.recordRestart(nowMs)
     } else if (c.command === 'stop') {
