@@ -27,7 +27,7 @@ const EXPECTED_VIOLATIONS: Record<
     ['isolateLeader'],
     { faultPeriodTicks: 300 },
   ],
-  'follower-needs-no-lease': [/as follower: stale/],
+  'follower-needs-no-lease': [/as follower: stale/, ['isolate'], { faultPeriodTicks: 150 }],
   'sends-old-changes': [/a stale proposal overwrites a newer change/],
   'keeps-incarnation': [/share incarnation/],
   'repeats-ids': [/are both member|member \d+ .*(is named|was removed)/, ['members']],

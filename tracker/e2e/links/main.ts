@@ -16,7 +16,7 @@ const names = Object.keys({ ...SCENARIOS, ...PLANNED_SCENARIOS })
 const parseSeconds = integerArgumentParser(1, 1200)
 const command = suiteCommand(
   'links',
-  `Test how soon replicas serve when the links between them fail, and that planned work on ordinary links disturbs nobody. Scenarios: ${names.join(', ')}.`,
+  `Test how soon replicas serve when the links between them fail, and that planned work on ordinary links is harmless. Scenarios: ${names.join(', ')}.`,
 )
   .option('--large-packet-seconds <n>', 'Time for which all links lose large packets.', parseSeconds, 200)
   .option('--storm-seconds <n>', 'Time for which all links lose 25 % of their packets.', parseSeconds, 60)

@@ -33,7 +33,7 @@ test('the ignored voters and the order of candidates match the cases in testdata
           1000 * integerOption(c, 'served-at', -60),
         ]
         voters.update(connectivity, leaderId, servedAtMs, nowMs)
-        const ignored = `ignored: ${voterIds.filter((id) => voters.has(id)).join(' ') || 'nobody'}`
+        const ignored = `ignored: ${voterIds.filter((id) => voters.has(id)).join(' ') || 'none'}`
         if (!voters.cutOffIds.includes(voters.toleratedId)) return ignored
         const seconds = shortestSteadyWaitMs(connectivity, leaderId) / 1000
         return `${ignored}; ${leaderId} stays until another voter's links are good for ${seconds} s`
