@@ -94,6 +94,8 @@ export class TransferReceiver {
   private lastDiskOperation: Promise<void> = Promise.resolve()
   /** The sender of the latest stream, or 0 if that has broken. */
   private senderId = 0
+  /** True if no part has arrived since a stream began. */
+  private awaitsFirstPart = false
   private lastPartAtMs = Number.NEGATIVE_INFINITY
   receivedSnapshotCount = 0
   lastError = ''
@@ -146,7 +148,9 @@ export class TransferReceiver {
     p.attemptStartedAtMs = nowMs
     this.partialSnapshot = p
     this.senderId = begin.from
-    this.lastPartAtMs = nowMs
+    // On a path that loses large packets, streams keep starting. That must not hide the link's fault.
+    if (!this.awaitsFirstPart) this.lastPartAtMs = nowMs
+    this.awaitsFirstPart = true
     return this.createSink(p, message)
   }
 
@@ -161,6 +165,7 @@ export class TransferReceiver {
       firstNeededChunk: p.nextPartNumber,
       write: (part) => {
         this.lastPartAtMs = this.options.now()
+        this.awaitsFirstPart = false
         return this.enqueueDiskOperation(p, assertOwner, () => this.writePart(p, part))
       },
       end: () => this.enqueueDiskOperation(p, assertOwner, () => this.finishSnapshot(p, message)),

@@ -89,6 +89,18 @@ test('a snapshot counts as arriving only while its stream is new or its parts ke
   assert.deepEqual(senderIds, [1, 1, 0, 1, 1])
 })
 
+test('streams that keep starting without delivering a part do not count as an arriving snapshot', async () => {
+  const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(2, 200))
+  const record = w.senderLog.snapshot!
+  const begin = { from: 1, streamMetadata: encodeStreamHeaderFor(record, 1), totalBytes: record.bytes }
+  const senderIds = [0, 4000, 8000].map((nowMs) => {
+    w.nowMs = nowMs
+    w.receiver.acceptSnapshotStream(begin)
+    return w.receiver.currentSenderId()
+  })
+  assert.deepEqual(senderIds, [1, 1, 0])
+})
+
 test('the backlog of appends after a snapshot waits for the pacer, in order, until leadership is lost', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(2, 200))
   await runTransfer(w)
