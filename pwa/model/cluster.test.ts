@@ -6,7 +6,9 @@ import {
   type Instance,
   instancesFromStatuses,
   memberNameAtEndpoint,
+  type ReceivedStatus,
   type Status,
+  sourceOf,
   webUiLinksOf,
   withPageHost,
 } from './cluster.ts'
@@ -23,6 +25,29 @@ function makeMember(i: number, more: object = {}) {
     ...more,
   }
 }
+
+test('asks a replica that serves about the cluster, however calls are routed or delayed', () => {
+  const memberOf = (states: string[], gateway: string, current: string) => {
+    const received = states.map((state, i) => ({
+      status: {
+        name: `r${i}`,
+        state: state.includes('serving') ? 'STATE_SERVING' : 'STATE_WAITING',
+        raft: {},
+      },
+      isLate: state.includes('late'),
+    }))
+    return sourceOf(received as ReceivedStatus[], gateway, current)?.member
+  }
+  assert.equal(memberOf(['serving', 'serving', 'serving'], 'r1', 'r0'), '')
+  assert.equal(memberOf(['waiting', 'serving', 'serving'], 'r0', 'r0'), 'r1')
+  // The next call may reach r0 instead of r1.
+  assert.equal(memberOf(['waiting', 'serving', 'serving'], 'r1', 'r1'), 'r1')
+  assert.equal(memberOf(['waiting', 'serving late', 'serving late'], 'r0', 'r2'), 'r2')
+  assert.equal(memberOf(['waiting', 'serving late', 'serving'], 'r0', 'r1'), 'r2')
+  // r1 and r2 are frozen.
+  assert.equal(memberOf(['waiting', 'serving late', 'serving late'], 'r0', 'r0'), 'r0')
+  assert.equal(memberOf(['waiting', 'waiting', 'waiting'], 'r0', 'r2'), '')
+})
 
 test('marks an unresponsive replica as lost and takes lag from the leader', () => {
   const r0: Status = {

@@ -160,22 +160,32 @@ export function instancesFromStatuses(
     .sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))
 }
 
+/** The status of a replica, and whether it is much older than the latest status of any replica. */
+export type ReceivedStatus = { readonly status: Status; readonly isLate: boolean }
+
 /**
- * Returns the running replica to ask about the cluster. One on the smaller side of a partition would report
- * an outage. Of those that serve, `preferred` is taken, because it needs no relay.
+ * Returns the running replica to ask about the cluster, and the member that such calls must name. A replica
+ * on the smaller side of a partition would report an outage.
+ *
+ * Of those that serve, `gateway` is taken, because it needs no relay. A replica whose status is late may be
+ * frozen. It is taken only if it is the `current` one, and no other serves.
  */
-export function bestInformedOf(statuses: readonly Status[], preferred: string): Status | undefined {
+export function sourceOf(received: readonly ReceivedStatus[], gateway: string, current = '') {
   const reachOf = ({ raft }: Status): number =>
     (raft?.role && raft.members?.filter(({ reachable }) => reachable).length) || 0
-  const isServing = ({ state }: Status): number => Number(state === 'STATE_SERVING')
-  return statuses
-    .filter(({ raft }) => raft)
+  const serves = ({ state }: Status): boolean => state === 'STATE_SERVING'
+  const best = received
+    .filter(({ status, isLate }) => status.raft && (!isLate || (status.name === current && serves(status))))
     .sort(
-      (a, b) =>
-        isServing(b) - isServing(a) ||
-        (isServing(a) ? 0 : reachOf(b) - reachOf(a)) ||
-        Number(b.name === preferred) - Number(a.name === preferred),
-    )[0]
+      ({ status: a, isLate: isALate }, { status: b, isLate: isBLate }) =>
+        Number(serves(b)) - Number(serves(a)) ||
+        (serves(a) ? Number(isALate) - Number(isBLate) : reachOf(b) - reachOf(a)) ||
+        Number(b.name === gateway) - Number(a.name === gateway),
+    )[0]?.status
+  if (!best) return undefined
+  // An agent or a load balancer may send the next call to any other replica.
+  const areAlike = received.every(({ status }) => serves(status) === serves(best))
+  return { status: best, member: best.name === gateway && areAlike ? '' : best.name! }
 }
 
 /** Returns the replicas of a shard that the web UI knows about, if the others alone could have a quorum. */

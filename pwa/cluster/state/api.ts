@@ -34,7 +34,7 @@ const WATCH_SWARMS_PATH = '/skep.tracker.v1.Tracker/WatchSwarms'
 
 /** The code of a call to which the web UI's own server has not responded. */
 export const NO_RESPONSE = 'no_response'
-/** The target of calls that name none. It is empty unless the replica that receives them knows too little. */
+/** The target of calls that name none. It is empty while any replica can serve them. */
 export const defaultMember = createSignal('')
 
 /** A failed call. `code` is a Connect error code such as `permission_denied`. */

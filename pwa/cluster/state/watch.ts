@@ -3,13 +3,7 @@
 
 import { batch, computed, signal } from '@preact/signals'
 import type { ListShardsResponseJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import {
-  bestInformedOf,
-  type Instance,
-  instancesOfShards,
-  type Status,
-  shardOf,
-} from '../../model/cluster.ts'
+import { type Instance, instancesOfShards, type Status, shardOf, sourceOf } from '../../model/cluster.ts'
 import type { ClusterEvent } from '../../model/leader-terms.ts'
 import { route } from '../../state/store.ts'
 import { type CallError, callClusterApi, defaultMember, fetchEventsSince, NO_RESPONSE } from './api.ts'
@@ -21,7 +15,7 @@ const POLL_INTERVAL_MS = 1000
 const MAX_AGE_MS = 6000
 /** Calls that fail at once need no time for a timeout. */
 const MAX_AGE_IF_REFUSED_MS = 2500
-/** A replica whose status is this much older than the latest one is not asked about the cluster. */
+/** A replica whose status is this much older than the latest one is late. */
 const MAX_SOURCE_LAG_MS = 2000
 /** Calls to these may hang, and a browser has only six connections. */
 const MAX_POLLED_SICK_OF_OTHER_SHARDS = 2
@@ -181,11 +175,10 @@ function isHomeShardResponding(): boolean {
  * Chooses the replica to ask about the cluster. It belongs to the same shard for as long as that responds.
  */
 function chooseSource(): void {
-  const candidates = [...statuses.values()]
-    .filter(({ atMs }) => updatedAtMs.value - atMs < MAX_SOURCE_LAG_MS)
-    .map(({ status }) => status)
-    .filter((status) => shardOf(status) === homeShard.value || !isHomeShardResponding())
-  const best = bestInformedOf(candidates, gatewayName.value)
-  if (best) clusterStatus.value = best
-  defaultMember.value = best && best.name !== gatewayName.value ? best.name! : ''
+  const received = [...statuses.values()]
+    .filter(({ status }) => shardOf(status) === homeShard.value || !isHomeShardResponding())
+    .map(({ status, atMs }) => ({ status, isLate: updatedAtMs.value - atMs >= MAX_SOURCE_LAG_MS }))
+  const source = sourceOf(received, gatewayName.value, clusterStatus.value.name)
+  if (source) clusterStatus.value = source.status
+  defaultMember.value = source?.member ?? ''
 }
