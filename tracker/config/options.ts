@@ -1,7 +1,6 @@
 // The tracker's option table. The help, shell completion, SKEP_* variables, config file, --print-config and
 // docs/reference/configuration.md are all derived from it.
 
-import { availableParallelism } from 'node:os'
 import { type ConfigOf, optionGroup } from '@skep/runtime/options/options.ts'
 import {
   ADDRESS,
@@ -32,13 +31,6 @@ export type ConfigKey = keyof TrackerConfig
 const KIB = 1024
 const MIB = 1024 * KIB
 const GIB = 1024 * MIB
-
-/** Returns the default number of UDP workers. One core is reserved for the replica and main threads. */
-function defaultUdpWorkerCount(): number {
-  // On macOS and Windows, several sockets cannot share the load of one port.
-  if (process.platform !== 'linux') return 1
-  return Math.max(1, Math.min(8, availableParallelism() - 1))
-}
 
 const ADDRESS_OPTIONS = optionGroup('Names and addresses', {
   name: {
@@ -170,9 +162,9 @@ const UDP_OPTIONS = optionGroup('UDP', {
   udpWorkerCount: {
     flag: 'udp-workers',
     type: countOption('threads', 1, 64),
-    default: defaultUdpWorkerCount(),
-    defaultText: 'on Linux, the number of cores minus one, from 1 to 8; elsewhere 1',
-    description: 'Number of threads that serve UDP.',
+    default: 1,
+    description:
+      'Number of threads that serve UDP. The status says when more are needed, which requires Linux.',
   },
   udpMaxResponseBytes: {
     flag: 'udp-max-response-size',

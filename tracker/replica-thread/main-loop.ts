@@ -8,6 +8,7 @@ import { encodeIdentity, type Identity } from '../consensus/membership/bootstrap
 import { retiredIndexMemory } from '../swarm/peers/torrent-index.ts'
 import { ShardRoutes } from '../swarm/slots/ring/routes.ts'
 import { SERVING, STOPPING, WAITING_FOR_LEADER_OR_LEASE } from '../threads/state.ts'
+import { REPLICA_THREAD_PERIODS_MS } from '../threads/timers.ts'
 import { BackupStreams } from './backup.ts'
 import { withGrownSize } from './capacity.ts'
 import { createCommands, runCommand } from './commands.ts'
@@ -19,15 +20,8 @@ import { Sleeper } from './sleeper.ts'
 import type { ReplicaStartupResources } from './startup.ts'
 import { isServing, isServingOrWaiting, type MainLoopState } from './status.ts'
 
-/** Interval between syncs of the log's checkpoint file. */
-const LOG_FLUSH_INTERVAL_MS = 1000
-/** Limits of the interval between the member's periodic checks. The first is just below a heartbeat's. */
-const MIN_CHECK_INTERVAL_MS = 160
-const MAX_CHECK_INTERVAL_MS = 250
 /** During a long write, these checks also send the heartbeats. */
 const CHECKS_PER_KEEPALIVE = 4
-/** Interval between rounds of membership and network maintenance. */
-const MEMBERSHIP_UPKEEP_INTERVAL_MS = 200
 /**
  * Minimum amount of memory worth returning to the OS after the swarm table's index has grown and no longer
  * uses it.
@@ -166,7 +160,7 @@ export class MainLoop implements MainLoopState {
     network?.reportAddressChanges()
     if (snapshotTransfers.nextDueMs() <= nowMs) snapshotTransfers.startAndExpireTransfers(nowMs)
     if (nowMs < this.nextUpkeepAtMs) return
-    this.nextUpkeepAtMs = nowMs + MEMBERSHIP_UPKEEP_INTERVAL_MS
+    this.nextUpkeepAtMs = nowMs + REPLICA_THREAD_PERIODS_MS.upkeep
     network?.checkForAddressChanges()
     void network?.findLostMembers(nowMs)
     this.components.webSocketRelay.reportReachableMembers()
@@ -191,7 +185,7 @@ export class MainLoop implements MainLoopState {
   private runChecks(): void {
     const { clock, member, network, keepaliveMs } = this.components
     const nowMs = clock.now()
-    this.nextChecksAtMs = nowMs + MIN_CHECK_INTERVAL_MS
+    this.nextChecksAtMs = nowMs + REPLICA_THREAD_PERIODS_MS.minChecks
     member.runChecks(nowMs)
     // A probe that is overdue belongs to a member whose disk hangs, and which sends none.
     const probeInMs = member.links.nextProbeAtMs > nowMs ? member.links.nextProbeAtMs - nowMs : Infinity
@@ -199,7 +193,11 @@ export class MainLoop implements MainLoopState {
     if (network !== null || !this.sleeper.isSleeping)
       this.checksTimer = clock.setTimeout(
         () => this.runChecks(),
-        Math.min(MAX_CHECK_INTERVAL_MS, keepaliveMs / CHECKS_PER_KEEPALIVE, Math.ceil(probeInMs)),
+        Math.min(
+          REPLICA_THREAD_PERIODS_MS.maxChecks,
+          keepaliveMs / CHECKS_PER_KEEPALIVE,
+          Math.ceil(probeInMs),
+        ),
       )
     else this.nextChecksAtMs = nowMs
     this.shardController?.tick()
@@ -251,7 +249,7 @@ export class MainLoop implements MainLoopState {
   private scheduleLogFlush(): void {
     this.logFlushTimer = this.components.clock.setTimeout(
       () => this.flushLogAndReleaseMemory(),
-      LOG_FLUSH_INTERVAL_MS,
+      REPLICA_THREAD_PERIODS_MS.logFlush,
     )
   }
 

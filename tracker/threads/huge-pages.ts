@@ -5,9 +5,11 @@
 import { readFileSync } from 'node:fs'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { addressOf, collapseIntoHugePages } from '@skep/native/memory.ts'
+import { shareNextCall } from '@skep/runtime/concurrency.ts'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
+import { MAIN_THREAD_PERIODS_MS } from './timers.ts'
 
 const THP_SETTINGS_DIR = '/sys/kernel/mm/transparent_hugepage'
-const COLLAPSE_CHECK_INTERVAL_MS = 2000
 
 /**
  * Returns the huge page size in bytes. Returns 0 if huge pages are unsupported or set to `never`, a setting
@@ -56,14 +58,13 @@ class HugePageCollapser {
  */
 export function keepInHugePages(
   getFilledRanges: () => readonly ArrayBufferView[],
-  intervalMs = COLLAPSE_CHECK_INTERVAL_MS,
+  intervalMs: number = MAIN_THREAD_PERIODS_MS.hugePages,
 ): () => void {
   const pageBytes = hugePageBytes()
   if (pageBytes === 0 || !hasNativeCalls()) return () => {}
   const pages = new HugePageCollapser(pageBytes)
-  const timer = setTimeout(
-    () => pages.collapse(getFilledRanges()).then(() => timer.refresh()),
+  return repeatEvery(
     intervalMs,
-  ).unref()
-  return () => clearTimeout(timer)
+    shareNextCall(() => pages.collapse(getFilledRanges())),
+  )
 }

@@ -3,9 +3,10 @@
 // asynchronously whenever the process has grown.
 
 import { setHeapThresholds, trimHeap } from '@skep/native/memory.ts'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
 import { residentBytes } from '@skep/runtime/system-state.ts'
+import { MAIN_THREAD_PERIODS_MS } from './timers.ts'
 
-const RSS_CHECK_INTERVAL_MS = 10_000
 /** Growth of the resident set since the last trim that triggers another one. */
 const RSS_GROWTH_BEFORE_TRIM_BYTES = 2 * 1024 * 1024
 const LARGE_BLOCK_BYTES = 2 * 1024 * 1024
@@ -14,16 +15,15 @@ const LARGE_BLOCK_BYTES = 2 * 1024 * 1024
  * Trims the heap periodically until the returned function is called. Does nothing if the C library lacks
  * malloc_trim.
  */
-export function startMemoryTrimming(intervalMs = RSS_CHECK_INTERVAL_MS): () => void {
+export function startMemoryTrimming(intervalMs: number = MAIN_THREAD_PERIODS_MS.heapTrim): () => void {
   // After a large block is freed, glibc raises both thresholds to its size, and then keeps that much free
   // memory at the end of each thread's heap, where malloc_trim does not release it. Fixed values prevent
   // that.
   setHeapThresholds(LARGE_BLOCK_BYTES)
   let baselineBytes = 0
-  const timer = setInterval(() => {
+  return repeatEvery(intervalMs, () => {
     const bytes = residentBytes()
     if (bytes < baselineBytes + RSS_GROWTH_BEFORE_TRIM_BYTES) baselineBytes = Math.min(baselineBytes, bytes)
     else void trimHeap().then(() => (baselineBytes = residentBytes()))
-  }, intervalMs).unref()
-  return () => clearInterval(timer)
+  })
 }

@@ -11,6 +11,7 @@ function createSweeperWithMockTimers(t: TestContext) {
     seen.sweeps++
     return seen.clients > 0
   })
+  t.after(() => sweeper.stop())
   const sweepsIn = (ms: number): number => {
     seen.sweeps = 0
     for (let i = 0; i < ms; i++) t.mock.timers.tick(1)

@@ -1,13 +1,16 @@
 // Runs a front end's periodic sweep over its clients. Without clients it slows to once per second, because
 // wakeups are the only cost of an idle front end.
 
+import { repeatEvery } from '@skep/runtime/periodic.ts'
+import { MAIN_THREAD_PERIODS_MS } from './timers.ts'
+
 /** Sweep interval while idle, and the time without clients after which the sweeper becomes idle. */
-export const IDLE_SWEEP_INTERVAL_MS = 1000
+export const IDLE_SWEEP_INTERVAL_MS = MAIN_THREAD_PERIODS_MS.idleSweep
 
 export class PeriodicClientSweeper {
   private readonly activeIntervalMs: number
   private readonly sweepClients: () => boolean
-  private timer: NodeJS.Timeout | undefined
+  private stopTimer: (() => void) | undefined
   private isInIdleMode = false
   /** Number of consecutive sweeps that found no clients. */
   private sweepsWithoutClients = 0
@@ -30,14 +33,14 @@ export class PeriodicClientSweeper {
   }
 
   stop(): void {
-    clearInterval(this.timer)
+    this.stopTimer?.()
     this.isInIdleMode = false
   }
 
   private restartSweepTimer(idle: boolean): void {
-    clearInterval(this.timer)
+    this.stopTimer?.()
     this.isInIdleMode = idle
-    this.timer = setInterval(() => this.tick(), idle ? IDLE_SWEEP_INTERVAL_MS : this.activeIntervalMs).unref()
+    this.stopTimer = repeatEvery(idle ? IDLE_SWEEP_INTERVAL_MS : this.activeIntervalMs, () => this.tick())
   }
 
   private tick(): void {

@@ -2,6 +2,7 @@
 // settled-file.ts guards against partial writes and hung file systems.
 
 import { shareNextCall } from '../concurrency.ts'
+import { repeatEvery } from '../periodic.ts'
 import { SettledFile, type TextReadResult } from './settled-file.ts'
 
 /** Default polling interval in milliseconds. */
@@ -33,7 +34,7 @@ export class WatchedFile<T> {
   private readonly files: readonly SettledFile[]
   private readonly stopController = new AbortController()
   private readonly listeners = new Set<(value: T) => void>()
-  private readonly timer: NodeJS.Timeout
+  private readonly stopPolling: () => void
   /** Called once for each new error. */
   onError: ((message: string) => void) | undefined
   private lastStamps: readonly string[]
@@ -49,8 +50,7 @@ export class WatchedFile<T> {
     this.lastStamps = options.stamps
     this.files = options.paths.map((path) => new SettledFile(path, options.maxBytes))
     fileChecks.add(this.checkNow)
-    this.timer = setInterval(this.checkNow, options.intervalMs ?? POLL_INTERVAL_MS)
-    this.timer.unref()
+    this.stopPolling = repeatEvery(options.intervalMs ?? POLL_INTERVAL_MS, this.checkNow)
   }
 
   /** Calls the listener on each later change. */
@@ -66,7 +66,7 @@ export class WatchedFile<T> {
 
   /** Stops polling without waiting for a read in progress, which may hang. */
   stop(): void {
-    clearInterval(this.timer)
+    this.stopPolling()
     fileChecks.delete(this.checkNow)
     this.stopController.abort()
   }

@@ -8,6 +8,7 @@ import { ExitError } from '../command.ts'
 import { TEMPORARY, USAGE } from '../exit-codes.ts'
 import { SettledFile } from '../files/settled-file.ts'
 import { WatchedFile } from '../files/watched-file.ts'
+import { repeatEvery } from '../periodic.ts'
 
 /** Paths of PEM files. */
 export type CertificateFiles = {
@@ -92,7 +93,7 @@ function pathsOf({ cert, key }: CertificateFiles): string[] {
 export class WatchedCertificate {
   readonly files: CertificateFiles
   private readonly file: WatchedFile<Certificate>
-  private readonly timer: NodeJS.Timeout
+  private readonly stopChecks: () => void
   private readonly listeners = new Set<(certificate: Certificate) => void>()
   /** The active certificate. */
   value: Certificate
@@ -117,7 +118,7 @@ export class WatchedCertificate {
     this.file.subscribe(() => this.activate())
     let before: readonly string[] = []
     let reported: readonly string[] = []
-    this.timer = setInterval(() => {
+    this.stopChecks = repeatEvery(CHECK_INTERVAL_MS, () => {
       // A certificate installed ahead of time becomes active when its validity begins.
       this.activate()
       const now = this.warnings()
@@ -125,8 +126,7 @@ export class WatchedCertificate {
       for (const warning of persistent) if (!reported.includes(warning)) onWarning(warning)
       before = now
       reported = persistent
-    }, CHECK_INTERVAL_MS)
-    this.timer.unref()
+    })
   }
 
   get context(): SecureContext {
@@ -172,7 +172,7 @@ export class WatchedCertificate {
   }
 
   stop(): void {
-    clearInterval(this.timer)
+    this.stopChecks()
     this.file.stop()
   }
 

@@ -10,7 +10,9 @@ import { errorMessageOf } from '@skep/runtime/error-message.ts'
 import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 import { fileChecks } from '@skep/runtime/files/watched-file.ts'
 import type { Logger } from '@skep/runtime/log.ts'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
 import { formatCount } from '@skep/wire/format.ts'
+import { MAIN_THREAD_PERIODS_MS } from '../../threads/timers.ts'
 import {
   type AccessListEntries,
   type ListEntryType,
@@ -20,8 +22,6 @@ import {
 
 /** Maximum size of a list file. It is read as one string, which has a limit of just under 512 MiB. */
 export const MAX_LIST_FILE_BYTES = 500 * 1024 * 1024
-/** Polling interval in milliseconds. Polling is needed because some file systems emit no change events. */
-const FILE_POLL_INTERVAL_MS = 10_000
 /** Delay before a failed commit is retried, in milliseconds. */
 const COMMIT_RETRY_DELAY_MS = 2000
 
@@ -99,8 +99,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
       void sleepUnlessAborted(COMMIT_RETRY_DELAY_MS, stopping.signal).then(checkNow)
     })
   })
-  const timer = setInterval(() => void checkNow(), FILE_POLL_INTERVAL_MS)
-  timer.unref()
+  const stopPolling = repeatEvery(MAIN_THREAD_PERIODS_MS.listFiles, checkNow)
   fileChecks.add(checkNow)
   void checkNow()
   return {
@@ -108,7 +107,7 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     loadError: () => (lastError === '' ? '' : `${options.flagName} ${path}: ${lastError}`),
     stop() {
       stopping.abort()
-      clearInterval(timer)
+      stopPolling()
       fileChecks.delete(checkNow)
       folders.close()
     },

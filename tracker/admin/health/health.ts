@@ -1,10 +1,14 @@
 // Main-thread side of the health port. Starts the health thread and replies to its status requests.
 
 import { Worker } from 'node:worker_threads'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { ListenError } from '../../frontend/http/listen-error.ts'
+import { monotonicMs } from '../../threads/state.ts'
+import { MAIN_THREAD_PERIODS_MS } from '../../threads/timers.ts'
 import type {
   HealthOptions,
+  HealthThreadData,
   HealthThreadMessage,
   LivenessAndReadiness,
   StatsPath,
@@ -33,9 +37,10 @@ export async function startHealthServer(
   probes: () => LivenessAndReadiness,
   renderStats: (path: StatsPath) => Promise<string | null> = async () => null,
 ): Promise<HealthServer> {
+  const heartbeatAtMs = new Float64Array(new SharedArrayBuffer(8)).fill(monotonicMs())
   const worker = new Worker(new URL('./thread.ts', import.meta.url), {
     ...WORKER_FLAGS,
-    workerData: options,
+    workerData: { ...options, heartbeatAtMs } satisfies HealthThreadData,
     name: 'health',
     resourceLimits: WORKER_HEAP_LIMITS,
   })
@@ -44,13 +49,23 @@ export async function startHealthServer(
     worker.once('error', (cause) => resolve(new Error('the health thread failed', { cause })))
     worker.once('exit', () => closing || resolve(new Error('the health thread exited unexpectedly')))
   })
+  let sent = ''
+  // The health thread needs recent results in case this thread is too busy to reply. Only changes wake it.
+  const sendResults = (isRequested: boolean): void => {
+    const results = probes()
+    if (isRequested || JSON.stringify(results) !== sent) worker.postMessage(results)
+    sent = JSON.stringify(results)
+    heartbeatAtMs[0] = monotonicMs()
+  }
+  const stopHeartbeat = repeatEvery(MAIN_THREAD_PERIODS_MS.heartbeat, () => sendResults(false))
   const close = async (): Promise<void> => {
     closing = true
+    stopHeartbeat()
     await worker.terminate()
   }
   const opened = new Promise<number>((resolve, reject) => {
     worker.on('message', (message: HealthThreadMessage) => {
-      if (message.kind === 'statusRequest') worker.postMessage(probes())
+      if (message.kind === 'statusRequest') sendResults(true)
       else if (message.kind === 'statsRequest')
         void renderStats(message.path)
           .catch(() => null)

@@ -11,6 +11,11 @@ export type HealthOptions = {
   readonly port: number
 }
 
+export type HealthThreadData = HealthOptions & {
+  /** The time of the main thread's last heartbeat, from `monotonicMs`, in shared memory. */
+  readonly heartbeatAtMs: Float64Array
+}
+
 export type HealthThreadMessage =
   | { readonly kind: 'open'; readonly port: number }
   | { readonly kind: 'error'; readonly code: string; readonly host: string; readonly port: number }

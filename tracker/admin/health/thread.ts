@@ -4,14 +4,14 @@
 // so idle clients cannot lock out a probe.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
 import { parentPort, workerData } from 'node:worker_threads'
 import { limitUnauthenticatedConnections } from '@skep/runtime/limits/server-connections.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type {
-  HealthOptions,
+  HealthThreadData,
   HealthThreadMessage,
   LivenessAndReadiness,
   StatsPath,
@@ -26,8 +26,6 @@ const { createServer } = process.getBuiltinModule('node:http')
  * second.
  */
 const MAIN_THREAD_REPLY_TIMEOUT_MS = 300
-/** Interval at which the main thread is polled even without probes, in milliseconds. */
-const STATUS_POLL_INTERVAL_MS = 1000
 /**
  * Readiness fails if the main thread has not replied for this long, because it cannot be serving HTTP. In
  * milliseconds.
@@ -35,26 +33,34 @@ const STATUS_POLL_INTERVAL_MS = 1000
 const UNREADY_AFTER_MAIN_THREAD_STALL_MS = 10_000
 /** Liveness fails if the main thread has not replied for this long, in milliseconds. */
 const DEAD_AFTER_MAIN_THREAD_STALL_MS = 30_000
-/** Timeout for idle connections and for receiving a request, in milliseconds. */
+/** How long the connection of a probe may last, in milliseconds. */
 const CONNECTION_TIMEOUT_MS = 2000
 /** How long a request for /stats or /metrics may wait for the main thread, in milliseconds. */
 const STATS_TIMEOUT_MS = 30_000
 const MAX_CONNECTIONS = 256
 
-const { hosts, port } = workerData as HealthOptions
+const { hosts, port, heartbeatAtMs } = workerData as HealthThreadData
 let lastProbeResults: LivenessAndReadiness = {
   live: { ok: true, reason: 'alive' },
   ready: { ok: false, reason: 'starting' },
 }
-/**
- * Time at which the main thread was asked for its health and has not replied since, or 0 if it has replied.
- */
-let statusRequestedAtMs = 0
+let isStatusRequested = false
 let statusReplyCallbacks: (() => void)[] = []
 
+const closeTimers = new WeakMap<Socket, NodeJS.Timeout>()
+
+/** The timeouts of `node:http` would need a periodic check, which wakes this thread. */
+function closeAfter(socket: Socket, ms: number): void {
+  clearTimeout(closeTimers.get(socket))
+  closeTimers.set(
+    socket,
+    setTimeout(() => socket.destroy(), ms),
+  )
+}
+
 function requestStatus(): void {
-  if (statusRequestedAtMs !== 0) return
-  statusRequestedAtMs = monotonicMs()
+  if (isStatusRequested) return
+  isStatusRequested = true
   postToMainThread({ kind: 'statusRequest' })
 }
 
@@ -65,7 +71,7 @@ function postToMainThread(message: HealthThreadMessage): void {
 parentPort!.on('message', (message: LivenessAndReadiness | StatsReply) => {
   if ('path' in message) return sendStats(message)
   lastProbeResults = message
-  statusRequestedAtMs = 0
+  isStatusRequested = false
   for (const callback of statusReplyCallbacks.splice(0)) callback()
 })
 
@@ -86,7 +92,7 @@ function refreshStatus(): Promise<void> {
 }
 
 function probeResult(path: string): ProbeResult {
-  const unresponsiveMs = statusRequestedAtMs === 0 ? 0 : monotonicMs() - statusRequestedAtMs
+  const unresponsiveMs = isStatusRequested ? monotonicMs() - heartbeatAtMs[0]! : 0
   if (
     unresponsiveMs <
     (path === '/livez' ? DEAD_AFTER_MAIN_THREAD_STALL_MS : UNREADY_AFTER_MAIN_THREAD_STALL_MS)
@@ -110,7 +116,7 @@ function askMainThread(path: StatsPath, asked: Set<ServerResponse>): Set<ServerR
 function requestStats(path: StatsPath, response: ServerResponse): void {
   const waiting = pendingStatsResponses.get(path)?.next ?? askMainThread(path, new Set())
   waiting.add(response)
-  response.socket?.setTimeout(STATS_TIMEOUT_MS)
+  closeAfter(response.req.socket, STATS_TIMEOUT_MS)
   response.once('close', () => waiting.delete(response))
 }
 
@@ -155,15 +161,11 @@ async function handleRequest(request: IncomingMessage, response: ServerResponse)
 async function listen(): Promise<void> {
   let bound = port
   for (const host of hosts) {
-    const server = createServer(
-      {
-        headersTimeout: CONNECTION_TIMEOUT_MS,
-        requestTimeout: CONNECTION_TIMEOUT_MS,
-        connectionsCheckingInterval: 1000,
-      },
-      (request, response) => void handleRequest(request, response),
-    )
-    server.on('connection', (socket) => socket.setTimeout(CONNECTION_TIMEOUT_MS, () => socket.destroy()))
+    const server = createServer((request, response) => void handleRequest(request, response))
+    server.on('connection', (socket) => {
+      socket.once('close', () => clearTimeout(closeTimers.get(socket)))
+      closeAfter(socket, CONNECTION_TIMEOUT_MS)
+    })
     limitUnauthenticatedConnections(server, MAX_CONNECTIONS)
     // Respond even if the client has closed its sending side.
     Object.assign(server, { httpAllowHalfOpen: true })
@@ -181,7 +183,6 @@ async function listen(): Promise<void> {
     }
     bound = (server.address() as AddressInfo).port
   }
-  setInterval(requestStatus, STATUS_POLL_INTERVAL_MS)
   postToMainThread({ kind: 'open', port: bound })
 }
 

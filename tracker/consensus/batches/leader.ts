@@ -2,6 +2,7 @@
 // and stamps it with the cluster time. Rejects batches while no majority can write to disk. An accepted batch
 // is proposed or rejected; if leadership is lost first, its member resends it to the next leader.
 
+import { REPLICA_THREAD_PERIODS_MS } from '../../threads/timers.ts'
 import { ExpectedBatches, packEpochAndNumber, unpackBatchNumber, unpackRejectionEpoch } from './batches.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import type { ChangeFeed } from './feed.ts'
@@ -15,8 +16,6 @@ const MAX_ENTRY_BYTES = 1024 * 1024
  * the next entry. If a commit takes longer, entries are pipelined.
  */
 const MAX_COMMIT_WAIT_MS = 50
-/** Interval between an idle leader's empty entries, which advance the cluster time so that peers expire. */
-const EMPTY_ENTRY_INTERVAL_WHEN_IDLE_MS = 1000
 /**
  * Retry delay after Raft dropped a proposal, because of too much uncommitted data or a leadership transfer.
  */
@@ -127,7 +126,7 @@ export class LeaderBatcher<T> implements EntrySource {
       return this.isBootstrapProposed ? Number.POSITIVE_INFINITY : nowMs
     // A queued batch has already waited at the member that created it.
     if (this.queuedBatches.length > 0) return nowMs
-    return Math.min(this.lastEntryAtMs + EMPTY_ENTRY_INTERVAL_WHEN_IDLE_MS, feed.nextDueMs(nowMs))
+    return Math.min(this.lastEntryAtMs + REPLICA_THREAD_PERIODS_MS.emptyEntry, feed.nextDueMs(nowMs))
   }
 
   nextEntry(nowMs: number): Uint8Array {

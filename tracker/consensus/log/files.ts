@@ -7,10 +7,11 @@
 //   store/        the key-value store
 //   snapshots/    snapshot files, with the suffix `.part` while incomplete
 
-import { closeSync, openSync, readSync, writeSync } from 'node:fs'
+import { closeSync, fsync, openSync, readSync, writeSync } from 'node:fs'
 import { mkdir, readdir, readFile, rm, writeFile } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { join } from 'node:path'
+import { promisify } from 'node:util'
 import { rename, syncPath } from '@skep/runtime/platform.ts'
 import { createBulkFileWriter, readBulkFileChunks } from './bulk-file.ts'
 import type { KeyValueStore, LogDisk, SnapshotFileWriter } from './disk.ts'
@@ -91,8 +92,8 @@ export class FileDisk implements LogDisk {
     writeSync(this.checkpointFileFd, bytes, 0, bytes.byteLength, slot * CHECKPOINT_SLOT_BYTES)
   }
 
-  syncCheckpointFile(): Promise<void> {
-    return syncPath(join(this.location, 'checkpoint'))
+  async syncCheckpointFile(): Promise<void> {
+    if (this.checkpointFileFd >= 0) await promisify(fsync)(this.checkpointFileFd)
   }
 
   async createSnapshotFile(name: string): Promise<SnapshotFileWriter> {

@@ -4,9 +4,11 @@
 import { randomInt } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { writeSync } from 'node:fs'
+import { availableParallelism } from 'node:os'
 import { Worker } from 'node:worker_threads'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
 import { createEventFd } from '@skep/native/poll.ts'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
 import { WORKER_FLAGS } from '@skep/runtime/worker-flags.ts'
 import { RequestCounts } from '../../announce/counts.ts'
 import { PacketLossWarning } from '../../announce/ratelimit/loss-warning.ts'
@@ -16,6 +18,8 @@ import type { StoreBuffers } from '../../swarm/table/layout.ts'
 import { OutcomeRing } from '../../threads/outcome.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { monotonicMs } from '../../threads/state.ts'
+import { MAIN_THREAD_PERIODS_MS } from '../../threads/timers.ts'
+import { SaturationWarning } from './saturation.ts'
 import {
   counterArrayOver,
   createCounterBuffer,
@@ -32,8 +36,6 @@ import type { UdpWorkerConfig, UdpWorkerStartupMessage, WorkerLimits } from './w
  * garbage grow to 48 MiB.
  */
 const YOUNG_GENERATION_MIB = 3
-/** Interval between checks for dropped datagrams, in milliseconds. */
-const PACKET_LOSS_CHECK_MS = 1000
 
 export { UdpOpenError } from './socket/socket.ts'
 
@@ -123,10 +125,10 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   }
   const running = ringBuffersByWorker.map((_, i) => startWorker(workerConfigFor(options, i, shared)))
   let stopping = false
-  let lossTimer: NodeJS.Timeout | undefined
+  let stopWarnings: (() => void) | undefined
   const stop = async () => {
     stopping = true
-    clearInterval(lossTimer)
+    stopWarnings?.()
     Atomics.store(new Int32Array(stopBuffer), 0, 1)
     for (const { config } of running) wakeWorker(config.changeRingBuffers)
     await Promise.all(running.map(({ ended }) => ended))
@@ -151,17 +153,20 @@ export async function startUdpWorkers(options: UdpOptions): Promise<UdpWorkers> 
   const counts = running.map(({ config }) => counterArrayOver(config.counters))
   const topTalkers = running.map(({ config }) => config.topTalkers)
   const losses = new PacketLossWarning()
-  lossTimer = setInterval(() => {
+  const saturation = new SaturationWarning()
+  const idleMsByWorker = () => counts.map((each) => each[IDLE_MILLISECONDS]!)
+  stopWarnings = repeatEvery(MAIN_THREAD_PERIODS_MS.udpWarnings, () => {
     const now = monotonicMs()
     losses.update(sumCounters(counts).socketDrops, () => readTopTalkers(topTalkers, now).networks, now)
-  }, PACKET_LOSS_CHECK_MS)
+    saturation.update(idleMsByWorker(), now)
+  })
   return {
     ports: { udp: port, proxiedUdp: startup[0]!.proxiedPort },
     receiveBufferBytes: startup[0]!.receiveBufferBytes,
     counters: () => sumCounters(counts),
-    idleMsByWorker: () => counts.map((each) => each[IDLE_MILLISECONDS]!),
+    idleMsByWorker,
     requestCounts: running.map(({ config }) => new RequestCounts(config.requestCounts)),
-    floodWarnings: () => losses.warnings(),
+    floodWarnings: () => [...losses.warnings(), ...saturation.warnings(availableParallelism())],
     topTalkers,
     stop,
     failed,

@@ -5,6 +5,7 @@ import { join } from 'node:path'
 import { connectAddressOf } from '@skep/runtime/addresses.ts'
 import type { Logger } from '@skep/runtime/log.ts'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
 import { rename } from '@skep/runtime/platform.ts'
 import {
   KNOWN_REPLICAS_FILE_NAME,
@@ -15,8 +16,7 @@ import {
 import type { TrackerConfig } from '../../config/options.ts'
 import { parseMemberAddress } from '../../consensus/directory/directory.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
-
-const UPDATE_INTERVAL_MS = 2000
+import { MAIN_THREAD_PERIODS_MS } from '../../threads/timers.ts'
 
 type Members = Awaited<ReturnType<ReplicaHandle['status']>>['members']
 type BoundPorts = { readonly control: number; readonly http: number }
@@ -46,10 +46,10 @@ export async function startRecordingReplicas(
       .finally(() => {
         running = null
       }))
-  const timer = setInterval(updateUnlessRunning, UPDATE_INTERVAL_MS).unref()
+  const stopUpdates = repeatEvery(MAIN_THREAD_PERIODS_MS.replicaAddresses, updateUnlessRunning)
   await updateUnlessRunning()
   return async (purge) => {
-    clearInterval(timer)
+    stopUpdates()
     if (!purge) return
     await running
     await rm(path, { force: true })

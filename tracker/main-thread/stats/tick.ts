@@ -6,6 +6,7 @@
 import { randomBytes } from 'node:crypto'
 import { statfs } from 'node:fs/promises'
 import { STANDARD_OUTPUT } from '@skep/runtime/output.ts'
+import { repeatEvery } from '@skep/runtime/periodic.ts'
 import type { ProbeResult } from '@skep/runtime/probe-server.ts'
 import { mapValues } from '@skep/wire/objects.ts'
 import { HEALTH_MESSAGES, isTableFault, lacksAtMostRoom } from '@skep/wire/tracker/health.ts'
@@ -20,6 +21,7 @@ import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { extraElectionMsOf } from '../../threads/timeouts.ts'
+import { MAIN_THREAD_PERIODS_MS } from '../../threads/timers.ts'
 import { withReadDeadline } from './deadline.ts'
 import { HiddenAddressMeter } from './hidden-addresses.ts'
 import { History } from './history.ts'
@@ -281,7 +283,7 @@ export function startTicker(sources: StatsSources) {
       () => {},
     )
 
-  const timer = setInterval(tick, SECOND_MS)
+  const stopTicks = repeatEvery(MAIN_THREAD_PERIODS_MS.statistics, tick)
   refillShortIntervalBudget(sources)
   advanceHistories()
   const shardRoutes = new ShardRoutes(sources.store)
@@ -306,7 +308,7 @@ export function startTicker(sources: StatsSources) {
         : { ok: false, reason: silentThreadMessage(silentMs) }
     },
     stop() {
-      clearInterval(timer)
+      stopTicks()
       STANDARD_OUTPUT.holdIfFile(false)
     },
   }
