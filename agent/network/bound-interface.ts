@@ -20,7 +20,7 @@ export class BoundInterface {
   /** The kernel's number for the interface, or 0 if it is missing. A recreated interface gets a new one. */
   private index = 0
   /** The interface's addresses, without IPv6 link-local ones. Empty while it is down. */
-  private addresses: readonly string[] = []
+  addresses: readonly string[] = []
 
   /** Throws a `UsageError` without native calls. The interface need not exist yet. */
   constructor(name: string) {

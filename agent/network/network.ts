@@ -15,6 +15,7 @@ import { descriptorOf } from '@skep/native/node-sockets.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import type { Blocklist } from './blocklist.ts'
 import { type BoundInterface, isLoopback } from './bound-interface.ts'
+import { NetworkChangeDetector, readSourceAddresses } from './changes.ts'
 import { lookUpOverUdp } from './dns.ts'
 import { openPendingSocket } from './pending-socket.ts'
 import { SocksProxy, type UdpSocket } from './socks.ts'
@@ -48,13 +49,15 @@ export type UdpOptions = { readonly address?: string; readonly port?: number; re
 
 /**
  * `port`: peers must use another port to reach the agent. `interface`: the bound interface went away, came
- * back or changed its addresses, and the sockets that were opened before no longer work.
+ * back or changed its addresses, and the sockets that were opened before no longer work. `address`: peers
+ * must use another address. `resume`: the machine was suspended or offline.
  */
-export type NetworkChange = 'port' | 'interface'
+export type NetworkChange = 'port' | 'interface' | 'address' | 'resume'
 
 export class Network {
   /** Numbers of dropped connections and datagrams, for metrics. */
   readonly dropCounts = { blocklist: 0, malformed_socks: 0 }
+  readonly changeDetector = new NetworkChangeDetector()
   private readonly options: NetworkOptions
   private readonly boundInterface: BoundInterface | null
   private readonly proxy: SocksProxy | null
@@ -115,6 +118,20 @@ export class Network {
       for (const socket of this.boundConnections)
         socket.destroy(new Error(`the interface ${this.interfaceName} went down or changed`))
     for (const listener of this.listeners) listener(change)
+  }
+
+  /** Reports a suspend, a return to the network or a new address. Call it every few seconds. */
+  async checkForChanges(): Promise<void> {
+    const local = this.boundInterface?.addresses.join(' ') ?? (await readSourceAddresses())
+    // Behind a proxy, others do not see the local address.
+    const addresses = this.isProxied && local !== '' ? 'proxy' : local
+    const change = this.changeDetector.observe(addresses, Date.now(), performance.now())
+    if (change !== null) this.notifyChange(change)
+  }
+
+  /** Returns a monotonic time in milliseconds that includes suspends, for the waits that others count. */
+  now(): number {
+    return performance.now() + this.changeDetector.suspendedMs
   }
 
   /** Records the port that the router forwards to the listen port, and reports it if it is a change. */

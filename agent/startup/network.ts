@@ -18,6 +18,7 @@ import type { StartupContext } from './context.ts'
 
 /** Interval between checks of the bound interface. The kernel stops the traffic without waiting for it. */
 const INTERFACE_POLL_INTERVAL_MS = 1000
+const CHANGE_POLL_INTERVAL_MS = 5000
 const MAX_BLOCKLIST_BYTES = 256 * 1024 ** 2
 
 /** Rejects with a `UsageError` if the blocklist is unusable or the platform cannot bind to an interface. */
@@ -37,6 +38,9 @@ export async function openNetwork({ config, log, shutdownCleanups }: StartupCont
       { proxy: new URL(proxyUrl).host },
       'all traffic uses the proxy; incoming connections, uTP, local discovery and BEP 34 lookups are off',
     )
+  void network.checkForChanges()
+  const changeTimer = setInterval(() => void network.checkForChanges(), CHANGE_POLL_INTERVAL_MS)
+  shutdownCleanups.push(() => clearInterval(changeTimer))
   if (boundInterface === null) return network
   const logState = (): void =>
     network.isUp

@@ -2,7 +2,6 @@
 
 import { randomBytes } from 'node:crypto'
 import { PCP_NONCE_BYTES } from '@skep/wire/net/pcp.ts'
-import { watchNetworkChanges } from '../discovery/network-changes.ts'
 import type { PeerManager } from '../engine/peer-manager.ts'
 import type { Network } from '../network/network.ts'
 import { PortMapper } from '../network/port-mapping/port-mapper.ts'
@@ -34,7 +33,7 @@ export async function startPortMapper(
   })
   peerManager.connectionManager.onTcpAccepted = (address) => mapper.recordIncomingConnection(address)
   const refresh = (): void => mapper.refreshNow()
-  shutdownCleanups.push(() => mapper.stop(), watchNetworkChanges(refresh), network.onChange(refresh))
+  shutdownCleanups.push(() => mapper.stop(), network.onChange(refresh))
   await mapper.waitForFirstAttempt(STARTUP_WAIT_MS)
   return mapper
 }

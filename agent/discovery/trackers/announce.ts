@@ -296,6 +296,11 @@ async function announceHttp(
     onTrackerId: (trackerId) => {
       trackerIds[targetKey] = trackerId
     },
+    onExternalIp: (bytes) =>
+      context.addressPolicy.network.changeDetector.recordExternalAddress(
+        `${trackerEndpoint} ${bytes.length}`,
+        bytes.toHex(),
+      ),
     resolvePeerHostNames: (peers) =>
       event === 'stopped'
         ? 0
@@ -314,8 +319,9 @@ export async function fetchFromTracker(
   isUrgent = false,
 ): Promise<FetchResult> {
   const { busyUntilMsByOrigin } = context.trackerHosts
+  const { network } = context.addressPolicy
   const { origin } = new URL(url)
-  const retryAfterSeconds = ((busyUntilMsByOrigin.get(origin) ?? 0) - performance.now()) / 1000
+  const retryAfterSeconds = ((busyUntilMsByOrigin.get(origin) ?? 0) - network.now()) / 1000
   if (retryAfterSeconds > 0 && !isUrgent)
     return { ok: true, status: 429, retryAfterSeconds, bytes: Buffer.of(), serverAddress: '' }
   const fetched = await fetchWithLimits(url, {
@@ -326,7 +332,7 @@ export async function fetchFromTracker(
     headers: { 'user-agent': context.userAgent },
   })
   if (fetched.ok && fetched.retryAfterSeconds)
-    busyUntilMsByOrigin.set(origin, performance.now() + Math.min(DAY_MS, fetched.retryAfterSeconds * 1000))
+    busyUntilMsByOrigin.set(origin, network.now() + Math.min(DAY_MS, fetched.retryAfterSeconds * 1000))
   return fetched
 }
 
@@ -337,6 +343,7 @@ type HttpReplyContext = Pick<AnnounceParams, 'event' | 'port' | 'onPeers'> & {
   readonly isConfigured?: boolean
   onTrackerId(id: string): void
   /** Starts to resolve the peers that have a host name, and returns their number. */
+  onExternalIp?(bytes: Uint8Array): void
   resolvePeerHostNames(peers: readonly Peer[]): number
 }
 
@@ -356,6 +363,7 @@ export function interpretHttpResponse(
     return { kind: 'refused', reason: `invalid tracker response: ${reply.reason}`, retryAfterSeconds: null }
   const { complete: seeders = 0, incomplete: leechers = 0 } = reply
   if (reply.trackerId !== undefined) params.onTrackerId(reply.trackerId)
+  if (reply.externalIp !== undefined) params.onExternalIp?.(reply.externalIp)
   return {
     kind: 'success',
     intervalSeconds: reply.intervalSeconds,

@@ -6,7 +6,7 @@
 const MAX_REMEMBERED_HOSTS = 10_000
 
 export class TrackerHosts {
-  /** When the last `Retry-After` of each HTTP origin ends, as a time of `performance.now()`. */
+  /** When the last `Retry-After` of each HTTP origin ends, as a time of `Network.now`. */
   readonly busyUntilMsByOrigin = new Map<string, number>()
   private readonly parentByHost = new Map<string, string>()
   private readonly unresponsiveEndpoints = new Set<string>()

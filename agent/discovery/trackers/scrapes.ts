@@ -78,7 +78,9 @@ export class PausedTorrentScraper {
   }
 
   private scrapeDueTorrents(): void {
-    const due = [...this.scrapedTorrents].filter(({ nextScrapeAtMs }) => nextScrapeAtMs <= performance.now())
+    const due = [...this.scrapedTorrents].filter(
+      ({ nextScrapeAtMs }) => nextScrapeAtMs <= this.context.addressPolicy.network.now(),
+    )
     for (const [url, torrents] of Map.groupBy(
       due,
       ({ announceUrls, nextUrlIndex }) => announceUrls[nextUrlIndex]!,
@@ -100,7 +102,8 @@ export class PausedTorrentScraper {
       // After a failed scrape, try the next tracker now. After a success or the last tracker, wait an
       // interval.
       entry.nextScrapeAtMs =
-        performance.now() + (result === undefined && entry.nextUrlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
+        this.context.addressPolicy.network.now() +
+        (result === undefined && entry.nextUrlIndex > 0 ? 0 : SCRAPE_INTERVAL_MS)
       if (result !== undefined && this.scrapedTorrents.has(entry)) entry.onSwarmCounts(url, result)
     }
     if (counts === null) this.scheduleBatch()

@@ -5,10 +5,13 @@ import { createHmac } from 'node:crypto'
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { after, describe, test } from 'node:test'
+import { until } from '@skep/testing/harness/wait.ts'
 import type { Peer } from '@skep/wire/bittorrent/compact.ts'
 import { type Hmac, signedTarget, signedUrlData } from '@skep/wire/crypto/signing.ts'
+import { encodeAnnounceReply } from '@skep/wire/tracker/http-tracker.ts'
 import dnsPacket from 'dns-packet'
 import { newAddressPolicy } from '../../network/address-policy.ts'
+import { Network } from '../../network/network.ts'
 import { type AnnounceContext, chooseSignerForTracker } from './announce.ts'
 import { TrackerRequestSigner } from './signer.ts'
 import { type FakeTracker, startFakeTracker } from './sim/tracker.ts'
@@ -36,9 +39,10 @@ function openTestTrackers(
   urls: readonly string[],
   port = 7001,
   signer: TrackerRequestSigner | null = null,
+  network = new Network(),
 ): TrackerClient {
   const trackers = openTrackers({
-    addressPolicy: newAddressPolicy(urls),
+    addressPolicy: newAddressPolicy(urls, network),
     announceKey: 0xfeed,
     getListenPort: () => port,
     userAgent: 'Skep/test',
@@ -272,6 +276,37 @@ function startAnnouncingTorrent(
     responded,
   }
 }
+
+test('announces within `min interval` only after a long suspend or for a new external address', async () => {
+  const tracker = await fakeTracker()
+  const network = new Network()
+  let [announceCount, externalIp] = [0, Uint8Array.of(192, 0, 2, 1)]
+  tracker.interceptHttpRequest = (_, response) => {
+    announceCount++
+    const intervals = { intervalSeconds: 1800, minIntervalSeconds: 900 }
+    response.end(encodeAnnounceReply({ kind: 'announce', ...intervals, externalIp, peers: [] }))
+    return true
+  }
+  const trackers = openTestTrackers([tracker.httpUrl], 7001, null, network)
+  const { torrentTrackers } = startAnnouncingTorrent(trackers, tracker.httpUrl)
+  let wallClockMs = 0
+  const countAfterSuspend = async (seconds: number): Promise<number> => {
+    const change = network.changeDetector.observe('10.0.0.1', (wallClockMs += 1000 * seconds), 0)
+    if (change !== null) network.notifyChange(change)
+    await until(
+      'no announce is pending',
+      30_000,
+      () => torrentTrackers.listTrackerStatuses()[0]!.state === 'working',
+    )
+    return announceCount
+  }
+  assert.deepEqual([await countAfterSuspend(0), await countAfterSuspend(500)], [1, 1])
+  externalIp = Uint8Array.of(192, 0, 2, 2)
+  assert.deepEqual(
+    [await countAfterSuspend(500), await countAfterSuspend(0), await countAfterSuspend(0)],
+    [2, 3, 3],
+  )
+})
 
 for (const slow of ['started', 'stopped'])
   test(`announces keep their order across a pause when the HTTP tracker is slow to process ${slow}`, async () => {

@@ -11,7 +11,6 @@ import { memoize } from '@skep/runtime/intern.ts'
 import { type AddressPolicy, hostPortOf } from '../../network/address-policy.ts'
 import type { NetworkChange } from '../../network/network.ts'
 import { createDnsCache } from '../../network/resolver.ts'
-import { watchNetworkChanges } from '../network-changes.ts'
 import { Bep34RecordCache } from '../tracker-records.ts'
 import { type AnnounceContext, type AnnounceParams, announce, isUdpUrl, trackerUrlError } from './announce.ts'
 import { type StoppingAnnounceSession, StoppingSessions } from './announce-order.ts'
@@ -148,7 +147,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     torrents,
     schedule: new Map(),
     exiting: exiting.promise,
-    changeCounts: { port: 0, interface: 0 },
+    changeCounts: { port: 0, interface: 0, address: 0, resume: 0 },
     isSameTracker(a, b) {
       const [first, second] = [hostPortOf(a), hostPortOf(b)]
       return first !== null && second !== null && trackerHosts.isSameTracker(first.host, second.host)
@@ -156,12 +155,12 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
     isUnresponsive: (url) => trackerHosts.isUnresponsive(trackerOrigin(url)),
   }
   const scrapes = new PausedTorrentScraper(context)
-  const reannounceAll = (change?: NetworkChange): void => {
-    if (change !== undefined) context.changeCounts[change]++
-    // A new port is announced at once, because no peer can connect until then.
-    for (const torrent of torrents) torrent.reannounce(change === 'port')
-  }
-  const stopWatchers = [watchNetworkChanges(reannounceAll), network.onChange(reannounceAll)]
+  const stopWatchingNetwork = network.onChange((change) => {
+    context.changeCounts[change]++
+    // A suspend has delayed the schedule's timers.
+    context.schedule.clear()
+    for (const torrent of torrents) torrent.reannounce(isNewEndpoint(change))
+  })
   return {
     addToAllowlist: options.addressPolicy.addToAllowlist,
     addTorrent: (torrent) => new TorrentAnnouncer(context, torrent),
@@ -179,7 +178,7 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
       ),
     async stop() {
       scrapes.stop()
-      for (const stopWatching of stopWatchers) stopWatching()
+      stopWatchingNetwork()
       exiting.resolve()
       const stopped = Promise.all([...torrents].map((torrent) => torrent.stop()))
       await awaitOrTimeOut(STOPPED_ANNOUNCE_TIMEOUT_MS, stopped)
@@ -197,7 +196,12 @@ export function openTrackers(options: TrackerClientOptions): TrackerClient {
   }
 }
 
-/** The announcers that are due at each time of `performance.now()`. */
+/** A new endpoint is announced at once, because no peer can connect until then. */
+function isNewEndpoint(change: NetworkChange): boolean {
+  return change === 'port' || change === 'address'
+}
+
+/** The announcers that are due at each time of `Network.now`. */
 type AnnounceSchedule = Map<number, Set<TorrentAnnouncer>>
 
 type AnnouncerContext = AnnounceContext &
@@ -280,7 +284,7 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
 
   /** Announces again, as soon as each tracker's `min interval` allows, or at once. */
   reannounce(ignoresMinInterval: boolean): void {
-    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(performance.now(), ignoresMinInterval)
+    for (const tiers of this.ownAndExtraTiers) tiers.reannounce(this.now(), ignoresMinInterval)
     this.tick()
   }
 
@@ -445,7 +449,7 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
 
   /** With `withWholeUrls`, `tracker` is the whole announce URL, which must not be logged. */
   listTrackerStatuses(withWholeUrls = false): TrackerStatus[] {
-    const nowMs = performance.now()
+    const nowMs = this.now()
     const [ownTiers, extraTiers] = this.ownAndExtraTiers as [TrackerTiers, TrackerTiers]
     const firstExtraTier = Math.max(-1, ...ownTiers.trackers.map(({ tier }) => tier)) + 1
     return [...ownTiers.trackers, ...extraTiers.trackers].map((tracker, i) => {
@@ -470,7 +474,7 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
   /** Sends the announces that are due and schedules the next call. */
   tick(): void {
     if (this.phase !== 'running') return
-    const nowMs = performance.now()
+    const nowMs = this.now()
     const stats = this.options.stats()
     for (const tiers of this.ownAndExtraTiers)
       for (const announce of tiers.takeDueAnnounces(nowMs, stats))
@@ -492,16 +496,20 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
     const atMs = Math.ceil(nextMs / stepMs) * stepMs
     const { schedule } = this.context
     this.dueTogether = schedule.getOrInsertComputed(atMs, () => {
-      setTimeout(TorrentAnnouncer.tickAll, Math.max(1, atMs - nowMs), schedule, atMs).unref()
-      return new Set()
+      const due = new Set<TorrentAnnouncer>()
+      setTimeout(TorrentAnnouncer.tickAll, Math.max(1, atMs - nowMs), schedule, atMs, due).unref()
+      return due
     })
     this.dueTogether.add(this)
   }
 
-  private static tickAll(schedule: AnnounceSchedule, atMs: number): void {
-    const due = schedule.get(atMs)!
-    schedule.delete(atMs)
+  private static tickAll(schedule: AnnounceSchedule, atMs: number, due: Set<TorrentAnnouncer>): void {
+    if (schedule.get(atMs) === due) schedule.delete(atMs)
     for (const announcer of due) announcer.tick()
+  }
+
+  private now(): number {
+    return this.context.addressPolicy.network.now()
   }
 
   /** False once the torrent has stopped, or has removed the tracker. */
@@ -516,7 +524,7 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
   private async runAnnounce(tiers: TrackerTiers, announce: PendingAnnounce): Promise<boolean> {
     const { url, mayListThisPeer } = announce.tracker
     const isObsolete = (): boolean => this.phase !== 'running' || !tiers.trackers.includes(announce.tracker)
-    tiers.recordAnnounceSent(announce.tracker, performance.now())
+    tiers.recordAnnounceSent(announce.tracker, this.now())
     this.tick()
     for (const stoppingSession of this.context.stoppingSessions.findByInfoHashes(this.options.infoHashes))
       await stoppingSession.waitUntilSafeToAnnounce(url)
@@ -527,11 +535,11 @@ export class TorrentAnnouncer implements StoppingAnnounceSession {
     const sentStats = this.options.stats()
     const reply = await this.sendAnnounce(url, event, sentStats).reply
     if (isObsolete()) return reply.kind === 'success'
-    tiers.recordReply(announce, reply, performance.now(), this.options.stats(), sentStats)
-    // Repeat an announce that was in flight during a change. It had the old port, or used a dead socket.
-    for (const change of ['port', 'interface'] as const)
+    tiers.recordReply(announce, reply, this.now(), this.options.stats(), sentStats)
+    // Repeat an announce that was in flight during a change. It had the old endpoint, or a dead socket.
+    for (const change of ['port', 'address', 'interface'] as const)
       if (this.context.changeCounts[change] > changesBefore[change])
-        tiers.reannounce(performance.now(), change === 'port')
+        tiers.reannounce(this.now(), isNewEndpoint(change))
     this.options.onTrackerStatusChange?.()
     this.tick()
     return reply.kind === 'success'

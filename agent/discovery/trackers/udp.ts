@@ -24,7 +24,7 @@ export function openUdpTrackerClient(hosts: TrackerHosts, network: Network): Udp
   let timer: NodeJS.Timeout | undefined
   let dueMs = Number.POSITIVE_INFINITY
   let isClosed = false
-  const now = (): number => performance.now()
+  const now = (): number => network.now()
   const requests = new UdpRequestStateMachine(
     (to, bytes) => {
       const onSent = (error: Error | null): void => {
