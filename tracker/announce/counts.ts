@@ -88,7 +88,8 @@ export class RequestCounts {
       values[PRIVATE_CLIENT_ANNOUNCES]!++
       if (isPrivateNetwork || isLoopbackAddress(address, addressAt, isIpv6)) return
     }
-    if (!this.sharedAddresses.record(address, addressAt, isIpv6, portOf(words[at]!), arrivedMs)) return
+    if (!this.sharedAddresses.record(address, addressAt, isIpv6, isPrivate, portOf(words[at]!), arrivedMs))
+      return
     const wordCount = addressWordCount(isIpv6)
     for (let i = 0; i < wordCount; i++) values[SHARED_ADDRESS + 1 + i] = address[addressAt + i]!
     values[SHARED_ADDRESS] = wordCount
