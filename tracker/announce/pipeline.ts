@@ -33,7 +33,7 @@ import { RequestCounts } from './counts.ts'
 import type { Outcome, PipelineResult, Success } from './outcomes.ts'
 import * as outcomes from './outcomes.ts'
 import { ChangeAdmission } from './ratelimit/admission.ts'
-import { LonelyPeerIntervals } from './ratelimit/lonely-peers.ts'
+import { LonelyPeerIntervals, OTHER_CLIENTS_MIN_SECONDS } from './ratelimit/lonely-peers.ts'
 import { SearchBudget } from './ratelimit/search-budget.ts'
 import type { AnnounceRequest } from './request.ts'
 
@@ -373,10 +373,12 @@ export class AnnouncePipeline {
     }
     let seconds = this.normalIntervalSeconds
     if (isWebPeer(words[at]!)) this.lastIntervalSeconds = this.webIntervalSeconds
+    else if (outcome === SHED)
+      this.lastIntervalSeconds = this.withJitter(Math.min(seconds, SHED_REANNOUNCE_SECONDS))
     else {
-      if (outcome === SHED) seconds = Math.min(seconds, SHED_REANNOUNCE_SECONDS)
-      else if (this.announcer.isClientLonely) seconds = this.lonelyPeers.intervalFor(words, at, seconds)
-      this.lastIntervalSeconds = this.withJitter(seconds)
+      if (this.announcer.isClientLonely) seconds = this.lonelyPeers.intervalFor(words, at, seconds)
+      const floorSeconds = seconds < OTHER_CLIENTS_MIN_SECONDS ? 0 : OTHER_CLIENTS_MIN_SECONDS
+      this.lastIntervalSeconds = Math.max(floorSeconds, this.withJitter(seconds))
     }
     return outcome
   }

@@ -187,7 +187,7 @@ const HTTP_OPTIONS = optionGroup('HTTP', {
     default: 0,
     defaultText: '0s (none)',
     description:
-      'Minimum interval for lonely peers and for browsers in small swarms, and the "min interval" of HTTP responses. The value of --interval-max turns short intervals off. aria2 uses "min interval" as its announce interval, so 1m makes aria2 announce 30 times too often. The tracker checker of Torrust requires "min interval", so it rejects the default.',
+      'Minimum interval for lonely peers and for browsers in small swarms, and the "min interval" of HTTP responses. The value of --interval-max turns short intervals off. The tracker checker of Torrust requires "min interval", so it rejects the default.',
   },
   trustedProxies: {
     type: NETWORKS,

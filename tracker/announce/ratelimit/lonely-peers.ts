@@ -25,7 +25,7 @@ const MAX_DOUBLINGS = 10
 /** The clients that obey any interval: the Skep agent, WebTorrent, aria2 and Transmission. */
 const OBEYING_CLIENTS = change.clientCodes('-KP', '-WW', '-WD', 'A2-', '-TR')
 /** Other clients would ignore a shorter interval, and newTrackon does not list a tracker that gives one. */
-const OTHER_CLIENTS_MIN_SECONDS = 300
+export const OTHER_CLIENTS_MIN_SECONDS = 300
 /** Jitter shortens an interval to no less than this fraction. */
 const MIN_JITTER_FACTOR = 0.9
 /**

@@ -230,6 +230,23 @@ test('omits the minimum interval when it is configured as 0', async (t) => {
   assert.equal((await scrape(setup.port, twentyBytesFilledWith(1))).minRequestIntervalSeconds, undefined)
 })
 
+test('gives the whole interval as the minimum only to clients that use it as their period', async (t) => {
+  const setup = await setUp(t)
+  const clients = [
+    ['A2-1-37-0-', 5],
+    ['-rQ9000-', 5],
+    ['-lt0D80-', 0],
+    ['-lt0D80-', 5],
+    ['-LT20B0-', 0],
+  ] as const
+  const isWhole: boolean[] = []
+  for (const [n, [prefix, left]] of clients.entries()) {
+    const reply = await announce(setup, n, { peerId: Buffer.from(prefix.padEnd(20, `${n}`)), left })
+    isWhole.push(reply.minIntervalSeconds === reply.intervalSeconds)
+  }
+  assert.deepEqual(isWhole, [true, true, true, false, false])
+})
+
 test('times out an announce that waits for its commit, and frees its slot when the commit result arrives', async (t) => {
   const { replica, port, frontEnd } = await setUp(t, { requestTimeoutMs: 100 }, { maxPendingChanges: 1 })
   replica.commitResultToReport = null

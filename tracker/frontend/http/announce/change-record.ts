@@ -4,8 +4,26 @@
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { copyWords } from '../../../swarm/records/record.ts'
 import { INFO_HASH_WORDS, PEER_ID_WORDS, TOTALS_WORDS } from '../../../swarm/records/torrent.ts'
-import { CHANGE, hashPeerIdentity, IPV6_FLAG } from '../../../swarm/table/change.ts'
+import {
+  CHANGE,
+  clientCodeOf,
+  clientCodes,
+  hashPeerIdentity,
+  IPV6_FLAG,
+  isSeeder,
+} from '../../../swarm/table/change.ts'
 import { type AnnounceQuery, swapBytes32 } from './query.ts'
+
+const [ARIA2, RQBIT, RTORRENT] = clientCodes('A2-', '-rQ', '-lt')
+
+/**
+ * True if the client announces at `min interval` instead of `interval`. rTorrent does so while it wants more
+ * peers, and assumes 600 s if there is none. That helps a leecher, but an idle seeder never has enough peers.
+ */
+export function usesMinIntervalAsPeriod(record: Int32Array): boolean {
+  const client = clientCodeOf(record[CHANGE.offsets.peerId]!)
+  return client === ARIA2 || client === RQBIT || (client === RTORRENT && isSeeder(record[0]!))
+}
 
 export function writeChangeRecord(
   record: Int32Array,

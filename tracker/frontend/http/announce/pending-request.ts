@@ -23,6 +23,8 @@ export type DeferredAnnounce = {
   readonly numwant: number
   readonly wantsCompactPeers: boolean
   readonly wantsPeerIds: boolean
+  /** See `usesMinIntervalAsPeriod`. */
+  readonly usesMinInterval: boolean
 }
 
 export type AnnounceAwaitingCommit = PendingCommit & DeferredAnnounce

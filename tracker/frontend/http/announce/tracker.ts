@@ -18,7 +18,7 @@ import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import type { StallDetector } from '../../../threads/stall-detector.ts'
 import type { HttpCounts } from '../request/counters.ts'
-import { writeChangeRecord } from './change-record.ts'
+import { usesMinIntervalAsPeriod, writeChangeRecord } from './change-record.ts'
 import type { RequestCodec } from './codec.ts'
 import { ShardedFullScrape } from './full-scrape.ts'
 import type { AnnounceAwaitingCommit, DeferredAnnounce, ResponseRecipient } from './pending-request.ts'
@@ -207,9 +207,10 @@ export class HttpTracker {
       query.infoHashWords,
       this.talkerAction(client, result),
     )
+    const usesMinInterval = usesMinIntervalAsPeriod(record)
     if (outcomes.isOutcome(result)) {
       this.peerRefreshRing.publishToConsumer()
-      return this.encodeAnnounce(result, client, query.compact, wantsPeerIds)
+      return this.encodeAnnounce(result, client, query.compact, wantsPeerIds, usesMinInterval)
     }
     const announce: AnnounceAwaitingCommit = {
       responder,
@@ -217,6 +218,7 @@ export class HttpTracker {
       numwant: request.numwant,
       wantsCompactPeers: query.compact,
       wantsPeerIds,
+      usesMinInterval,
       submittedAtMs: nowMs,
       timedOut: false,
     }
@@ -254,12 +256,23 @@ export class HttpTracker {
   }
 
   /** Forwards `request`. Returns FORWARD, or BUSY if it has failed already. */
-  private forwardAnnounce({ responder, client, wantsCompactPeers }: DeferredAnnounce): PipelineResult {
+  private forwardAnnounce({
+    responder,
+    client,
+    wantsCompactPeers,
+    usesMinInterval,
+  }: DeferredAnnounce): PipelineResult {
     const { shards, httpCounters } = this.options
     const { request } = this
     const encode = (response: Int32Array): PipelineResult => {
       const outcome = records.readAnnounceResponse(response, this.pipeline, this.peerWords, 0)
-      return this.encodeAnnounce(outcome, client, wantsCompactPeers, records.peerIdsOf(response) ?? false)
+      return this.encodeAnnounce(
+        outcome,
+        client,
+        wantsCompactPeers,
+        records.peerIdsOf(response) ?? false,
+        usesMinInterval,
+      )
     }
     const done = (response: Int32Array): void =>
       this.respondLater(ANNOUNCE_REQUEST, responder, () => encode(response))
@@ -290,6 +303,7 @@ export class HttpTracker {
     client: ClientAddress,
     compact: boolean,
     peerIds: boolean | readonly string[],
+    usesMinInterval: boolean,
   ): PipelineResult {
     if (!outcomes.isSuccess(outcome)) return this.encodeFailure(outcome)
     const { peerBytes, options } = this
@@ -297,7 +311,9 @@ export class HttpTracker {
     const { ipv4PeersWritten: count4, ipv6PeersWritten: count6 } = announcer
     const intervals = {
       intervalSeconds,
-      minIntervalSeconds: Math.min(intervalSeconds, options.minIntervalSeconds),
+      minIntervalSeconds: usesMinInterval
+        ? intervalSeconds
+        : Math.min(intervalSeconds, options.minIntervalSeconds),
     }
     const ip = client.bencodedExternalIp
     let body = ''
@@ -439,7 +455,8 @@ export class HttpTracker {
     // The replica thread may be preempted in the middle of a write. The request timeout ends the retries.
     if (result === outcomes.RETRY_READ) return void this.retrySequences.push(sequence)
     pendingChanges.releaseSlot(sequence)
-    if (result !== outcomes.FORWARD) this.encodeAnnounce(result, client, wantsCompactPeers, wantsPeerIds)
+    if (result !== outcomes.FORWARD)
+      this.encodeAnnounce(result, client, wantsCompactPeers, wantsPeerIds, announce.usesMinInterval)
     else if (this.forwardAnnounce(announce) === outcomes.FORWARD) return
     this.sendResponse(responder)
   }

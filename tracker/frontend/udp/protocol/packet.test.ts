@@ -216,6 +216,17 @@ test('does not respond to a rate-limited leave or completion', () => {
   assert.deepEqual([outcomeCount(bench, 'rate_limited'), bench.pendingCount], [3, 0])
 })
 
+test('never shortens an interval of five minutes, which newTrackon would reject', () => {
+  const { bench, bytes, decode } = setUpTracker({ intervalSeconds: 300 })
+  for (let i = 0; i < 20; i++) {
+    const response = decode(
+      '5.6.7.8',
+      bench.handle(bytes('5.6.7.8', { port: 0 }), addressBytes('5.6.7.8'), 1),
+    )
+    assert.equal(response?.kind === 'announce' && response.intervalSeconds, 300)
+  }
+})
+
 test('gives a rate-limited join a short, jittered interval', () => {
   const { bench, bytes, decode } = setUpTracker({}, { isOverloaded: true })
   const seen = new Set<number>()
