@@ -41,7 +41,7 @@ export async function startServices(folder: string, addressesByName: Readonly<Re
     record(url.startsWith('/announce') ? 'HTTP announce' : 'tracker API', req.socket.remoteAddress)
     return false
   }
-  const authority = createCertificateAuthority('test', 2)
+  const authority = createCertificateAuthority('Skep test', 2)
   const caFile = join(folder, 'ca.pem')
   writeFileSync(caFile, authority.pair.cert)
   const https = createServer(authority.issue({ names: [HUB_NAME], days: 1 }), (request, response) => {

@@ -120,7 +120,7 @@ test('an HTTPS_PROXY that cannot be used is not bypassed, and its password is no
 })
 
 test('HTTPS goes through HTTPS_PROXY with a private CA, and still reaches no internal address', async (t) => {
-  const authority = createCertificateAuthority('test', 1)
+  const authority = createCertificateAuthority('Skep test', 1)
   const body = randomBytes(3_000_000)
   const server = createTlsServer(authority.issue({ names: ['localhost'], days: 1 }), (_, response) =>
     response.end(body),

@@ -41,7 +41,10 @@ test('the operator reads the status of a real replica and changes its access lis
   const keyFile = join(folder, 'key')
   writeFileSync(keyFile, `${OLD_NETWORK_KEY}\n`)
   // Issue a certificate that does not list the replica's host name, as is typical of user-supplied ones.
-  const { cert, key } = createCertificateAuthority('test', 2).issue({ names: ['tracker.example'], days: 1 })
+  const { cert, key } = createCertificateAuthority('Skep test', 2).issue({
+    names: ['tracker.example'],
+    days: 1,
+  })
   writeFileSync(join(folder, 'tls.crt'), cert)
   writeFileSync(join(folder, 'tls.key'), key)
   const ports = [

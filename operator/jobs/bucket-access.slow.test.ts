@@ -147,7 +147,7 @@ test('a bucket that requires a role and encryption', async (t) => {
   })
 
   await t.test('HTTPS_PROXY applies, unless NO_PROXY names the server', async (t) => {
-    const authority = createCertificateAuthority('test', 1)
+    const authority = createCertificateAuthority('Skep test', 1)
     const tlsServer = createTlsServer(authority.issue({ names: ['localhost'], days: 1 }), (socket) => {
       const upstream = connect(port, '127.0.0.1').on('error', () => socket.destroy())
       socket

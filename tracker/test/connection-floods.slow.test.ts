@@ -86,7 +86,7 @@ async function clientHello(): Promise<Buffer> {
 /** Starts a tracker, and floods one of its ports with TLS handshakes until the test ends. */
 async function floodTracker(t: TestContext, floodedPort: 'http' | 'control', connections: number) {
   const [dataDir, files] = [createTempDir(t), createTempDir(t)]
-  const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+  const pair = createCertificateAuthority('Skep test', 2).issue({ names: ['127.0.0.1'], days: 1 })
   const tlsFlags = (['key', 'cert'] as const).map((part) => {
     writeFileSync(join(files, part), pair[part])
     return `--tls-${part}=${join(files, part)}`

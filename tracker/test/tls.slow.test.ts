@@ -17,7 +17,7 @@ import { announcePath, createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } fr
 const RENEWAL_COUNT = 50
 /** The replica checks its files once a second, so the later renewals are announced with SIGHUP. */
 const RENEWALS_WITHOUT_SIGNAL = 1
-const certificateAuthority = createCertificateAuthority('Test', 2)
+const certificateAuthority = createCertificateAuthority('Skep test', 2)
 const caCertificatePem = certificateAuthority.pair.cert
 
 /** Installs certificate number `n` by replacing the key and then the certificate, as renewal tools do. */

@@ -33,7 +33,7 @@ export async function checkProxiedLink(
   // The torrent must differ from the other tests'. A client would find their senders on the LAN, and the link
   // counts only those who get all of the files from it.
   writeFileSync(join(home, 'downloads/photos/note.txt'), 'from the NAS')
-  const authority = createCertificateAuthority('Test', 2)
+  const authority = createCertificateAuthority('Skep test', 2)
   const { cert, key } = authority.issue({ names: [nas.address4], days: 1 })
   for (const [name, text] of Object.entries({ ca: authority.pair.cert, cert, key }))
     writeFileSync(join(home, name), text)

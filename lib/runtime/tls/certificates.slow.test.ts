@@ -13,7 +13,7 @@ import { CertificateAuthority, createCertificateAuthority, type KeyPair } from '
 import { type CertificateError, openCertificate, type WatchedCertificate } from './certificates.ts'
 
 const DAY_MS = 86_400_000
-const ca = createCertificateAuthority('Test authority', 30)
+const ca = createCertificateAuthority('Skep test', 30)
 const firstCertificate = ca.issue({ names: ['one.example', '127.0.0.1', '::1', '2001:db8::a:0:1'], days: 30 })
 const secondCertificate = ca.issue({ names: ['two.example'], days: 90 })
 const expiredCertificate = ca.issue({ names: ['old.example'], days: 1, notBeforeMs: Date.now() - 2 * DAY_MS })
@@ -130,6 +130,15 @@ test('accepts a chain with a BOM, CRLF line ends and no newline between certific
   const cert = `\ufeff${firstCertificate.cert.trimEnd()}${ca.pair.cert}`.replaceAll('\n', '\r\n')
   const { certificate } = await openWatchedCertificate(t, { cert, key: firstCertificate.key })
   assert.equal((await fetchServedCertificate(t, certificate, 'one.example')).subject.CN, 'one.example')
+})
+
+test('warns while the file lacks the certificate of the issuer', async (t) => {
+  const intermediate = createCertificateAuthority('R11', 30)
+  const { cert, key } = intermediate.issue({ names: ['one.example'], days: 30 })
+  const { certificate, put } = await openWatchedCertificate(t, { cert: cert + intermediate.pair.cert, key })
+  assert.deepEqual(certificate.warnings(), [])
+  assert.equal(await put({ cert }), '')
+  assert.match(certificate.warnings().join(), /its issuer \(CN=R11\).*use the full chain/)
 })
 
 test('starts with an expired certificate and replaces it with the next one', async (t) => {

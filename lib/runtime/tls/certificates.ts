@@ -3,7 +3,7 @@
 // is not currently valid while the previous one is.
 
 import { createPrivateKey, type KeyObject, X509Certificate } from 'node:crypto'
-import { createSecureContext, type SecureContext } from 'node:tls'
+import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
 import { ExitError } from '../command.ts'
 import { TEMPORARY, USAGE } from '../exit-codes.ts'
 import { SettledFile } from '../files/settled-file.ts'
@@ -27,6 +27,8 @@ export type Certificate = {
   /** Validity period in Unix milliseconds. */
   readonly validFrom: number
   readonly expiresAt: number
+  /** The name of the leaf's issuer if clients probably cannot find its certificate, and otherwise ''. */
+  readonly missingIssuer: string
 }
 
 /** The certificate files are unusable. The message gives the cause and the fix. */
@@ -163,6 +165,10 @@ export class WatchedCertificate {
     const days = (value.expiresAt - Date.now()) / DAY_MS
     if (days < EXPIRY_WARNING_DAYS)
       warnings.push(`TLS certificate ${files.cert}: ${validityError(value) || expiryMessage(days)}`)
+    if (value.missingIssuer !== '')
+      warnings.push(
+        `TLS certificate ${files.cert}: it lacks the certificate of its issuer (${value.missingIssuer}), so most clients refuse it unless they trust that issuer; use the full chain, such as fullchain.pem`,
+      )
     return warnings
   }
 
@@ -222,10 +228,23 @@ function parseCertificateFiles(
       names: leaf.subjectAltName ?? '',
       validFrom: leaf.validFromDate.getTime(),
       expiresAt: leaf.validToDate.getTime(),
+      missingIssuer: isIssuerKnown(chain) ? '' : leaf.issuer.replaceAll('\n', ', '),
     }
   } catch (error) {
     throw new CertificateError(`TLS certificate ${files.cert}: ${(error as Error).message}`)
   }
+}
+
+/** True if the leaf's issuer is in the chain, is one of Skep's own CAs, or is trusted on this machine. */
+function isIssuerKnown(chain: readonly X509Certificate[]): boolean {
+  const { issuer } = chain[0]!
+  return (
+    issuer.startsWith('CN=Skep ') ||
+    chain.some(({ subject }) => subject === issuer) ||
+    (['default', 'system'] as const).some((store) =>
+      getCACertificates(store).some((pem) => new X509Certificate(pem).subject === issuer),
+    )
+  )
 }
 
 const PEM_BEGIN = '-----BEGIN CERTIFICATE-----'

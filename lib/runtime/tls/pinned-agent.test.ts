@@ -9,7 +9,7 @@ import { createCertificateAuthority, type KeyPair } from './certificate-authorit
 import { PinnedAgent } from './pinned-agent.ts'
 
 test('accepts the pinned certificate despite wrong name and expiry, and sends nothing to another from the same CA', async (t) => {
-  const authority = createCertificateAuthority('test', 2)
+  const authority = createCertificateAuthority('Skep test', 2)
   const year = 365 * 86_400_000
   const pinned = authority.issue({
     names: ['elsewhere.example'],

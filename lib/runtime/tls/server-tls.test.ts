@@ -13,7 +13,7 @@ import { createCertificateAuthority } from './certificate-authority.ts'
 import { openCertificate } from './certificates.ts'
 import { enableTls } from './server-tls.ts'
 
-const ca = createCertificateAuthority('Test authority', 30)
+const ca = createCertificateAuthority('Skep test', 30)
 
 test('serves TLS and plaintext on one port, reloads the certificate and closes stalled handshakes on stop', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-securing-'))

@@ -28,8 +28,11 @@ export class TlsAcceptor {
   /** Handshakes in progress, keyed by the connection's 4-tuple. */
   private readonly pendingHandshakes = new Map<string, HandshakeCallback>()
 
-  /** `protocols` are the ALPN protocols (RFC 7301). */
-  constructor(certificate: { readonly value: Certificate }, protocols = ['h2', 'http/1.1']) {
+  /**
+   * `protocols` are the ALPN protocols, best first (RFC 7301). After its address has changed, Transmission
+   * keeps using a dead HTTP/2 connection for nine minutes. gRPC clients offer only `h2`.
+   */
+  constructor(certificate: { readonly value: Certificate }, protocols = ['http/1.1', 'h2']) {
     this.certificate = certificate
     this.protocols = protocols
   }

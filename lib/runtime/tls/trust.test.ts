@@ -14,7 +14,7 @@ import { trustCaFile } from './trust.ts'
 test('trusts a CA once it is added, and names the file in errors for a missing or invalid one', async (t) => {
   const folder = mkdtempSync(join(tmpdir(), 'skep-trust-'))
   t.after(() => rmSync(folder, { recursive: true }))
-  const ca = createCertificateAuthority('Test authority', 30)
+  const ca = createCertificateAuthority('Skep test', 30)
   const server = createServer(ca.issue({ names: ['127.0.0.1'], days: 30 }), (_, response) => response.end())
   server.listen(0, '127.0.0.1')
   await once(server, 'listening')

@@ -234,7 +234,7 @@ async function bittorrentTracker({ port, model }: Setup): Promise<string[]> {
 }
 
 function newCertificate() {
-  return createCertificateAuthority('bench', 2).issue({ names: [HOST], days: 1 })
+  return createCertificateAuthority('Skep test', 2).issue({ names: [HOST], days: 1 })
 }
 
 /** Writes a file and returns its path. */

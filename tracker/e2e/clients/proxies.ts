@@ -74,7 +74,7 @@ async function startServers({ folder, hosts }: Part, root: string, programs: Pro
     writeFileSync(join(folder, name), text)
     return join(folder, name)
   }
-  const authority = createCertificateAuthority('Test', 2)
+  const authority = createCertificateAuthority('Skep test', 2)
   const names = [nginx, haproxy, edge].flatMap(({ address4, address6 }) => [address4, address6])
   const { cert, key } = authority.issue({ names, days: 1 })
   write('fullchain.pem', cert)

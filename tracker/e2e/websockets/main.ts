@@ -113,7 +113,7 @@ async function startReplicas(t: TestContext, name: string, count: number): Promi
 
 /** Returns the flags that use the certificate. */
 function writeCertificate(): string[] {
-  const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+  const pair = createCertificateAuthority('Skep test', 2).issue({ names: ['127.0.0.1'], days: 1 })
   for (const part of ['key', 'cert'] as const) writeFileSync(join(folder, part), pair[part])
   return ['--tls=optional', `--tls-key=${join(folder, 'key')}`, `--tls-cert=${join(folder, 'cert')}`]
 }

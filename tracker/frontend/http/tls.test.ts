@@ -27,12 +27,12 @@ import {
 } from './fixtures/client.ts'
 import type { TlsOptions } from './server.ts'
 
-const certificateAuthority = createCertificateAuthority('Test', 2)
+const certificateAuthority = createCertificateAuthority('Skep test', 2)
 const ca = certificateAuthority.pair.cert
 
 function issueTestCertificate(name: string): Certificate {
   const pem = certificateAuthority.issue({ names: [name, '127.0.0.1'], days: 1 })
-  return { pem, names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) }
+  return { pem, missingIssuer: '', names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) }
 }
 
 /** Starts a front end with TLS. The result includes a function that replaces the certificate. */
@@ -109,6 +109,15 @@ test('supports HTTP/2 and WebSockets over TLS', async (t) => {
   const socket = new WebSocket(`wss://127.0.0.1:${port}/announce`, { ca })
   await once(socket, 'error')
   assert.deepEqual(taken, ['/announce'])
+})
+
+test('chooses HTTP/1.1 for a client that offers both versions', async (t) => {
+  const { port } = await setUpTls(t)
+  const socket = tlsConnect({ host: '127.0.0.1', port, ca, ALPNProtocols: ['h2', 'http/1.1'] })
+  await once(socket, 'secureConnect')
+  const { alpnProtocol } = socket
+  socket.destroy()
+  assert.equal(alpnProtocol, 'http/1.1')
 })
 
 test('uses a replaced certificate for new connections and keeps existing connections open', async (t) => {
