@@ -17,12 +17,14 @@ import { type AnnounceQuery, swapBytes32 } from './query.ts'
 const [ARIA2, RQBIT, RTORRENT] = clientCodes('A2-', '-rQ', '-lt')
 
 /**
- * True if the client announces at `min interval` instead of `interval`. rTorrent does so while it wants more
- * peers, and assumes 600 s if there is none. That helps a leecher, but an idle seeder never has enough peers.
+ * Some clients announce at `min interval` instead of `interval`, so they must get the same value in both.
+ * Returns the shortest interval for which that applies, in seconds, or Infinity for other clients. rTorrent
+ * does so while it wants more peers, which an idle seeder always does. Without the key, it waits 600 s.
  */
-export function usesMinIntervalAsPeriod(record: Int32Array): boolean {
+export function equalIntervalsFromSeconds(record: Int32Array): number {
   const client = clientCodeOf(record[CHANGE.offsets.peerId]!)
-  return client === ARIA2 || client === RQBIT || (client === RTORRENT && isSeeder(record[0]!))
+  if (client === ARIA2 || client === RQBIT) return 0
+  return client === RTORRENT && isSeeder(record[0]!) ? 600 : Number.POSITIVE_INFINITY
 }
 
 export function writeChangeRecord(

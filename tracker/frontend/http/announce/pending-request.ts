@@ -23,8 +23,8 @@ export type DeferredAnnounce = {
   readonly numwant: number
   readonly wantsCompactPeers: boolean
   readonly wantsPeerIds: boolean
-  /** See `usesMinIntervalAsPeriod`. */
-  readonly usesMinInterval: boolean
+  /** See `equalIntervalsFromSeconds`. */
+  readonly equalFromSeconds: number
 }
 
 export type AnnounceAwaitingCommit = PendingCommit & DeferredAnnounce

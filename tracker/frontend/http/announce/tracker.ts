@@ -18,7 +18,7 @@ import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import type { StallDetector } from '../../../threads/stall-detector.ts'
 import type { HttpCounts } from '../request/counters.ts'
-import { usesMinIntervalAsPeriod, writeChangeRecord } from './change-record.ts'
+import { equalIntervalsFromSeconds, writeChangeRecord } from './change-record.ts'
 import type { RequestCodec } from './codec.ts'
 import { ShardedFullScrape } from './full-scrape.ts'
 import type { AnnounceAwaitingCommit, DeferredAnnounce, ResponseRecipient } from './pending-request.ts'
@@ -207,10 +207,10 @@ export class HttpTracker {
       query.infoHashWords,
       this.talkerAction(client, result),
     )
-    const usesMinInterval = usesMinIntervalAsPeriod(record)
+    const equalFromSeconds = equalIntervalsFromSeconds(record)
     if (outcomes.isOutcome(result)) {
       this.peerRefreshRing.publishToConsumer()
-      return this.encodeAnnounce(result, client, query.compact, wantsPeerIds, usesMinInterval)
+      return this.encodeAnnounce(result, client, query.compact, wantsPeerIds, equalFromSeconds)
     }
     const announce: AnnounceAwaitingCommit = {
       responder,
@@ -218,7 +218,7 @@ export class HttpTracker {
       numwant: request.numwant,
       wantsCompactPeers: query.compact,
       wantsPeerIds,
-      usesMinInterval,
+      equalFromSeconds,
       submittedAtMs: nowMs,
       timedOut: false,
     }
@@ -260,7 +260,7 @@ export class HttpTracker {
     responder,
     client,
     wantsCompactPeers,
-    usesMinInterval,
+    equalFromSeconds,
   }: DeferredAnnounce): PipelineResult {
     const { shards, httpCounters } = this.options
     const { request } = this
@@ -271,7 +271,7 @@ export class HttpTracker {
         client,
         wantsCompactPeers,
         records.peerIdsOf(response) ?? false,
-        usesMinInterval,
+        equalFromSeconds,
       )
     }
     const done = (response: Int32Array): void =>
@@ -303,7 +303,7 @@ export class HttpTracker {
     client: ClientAddress,
     compact: boolean,
     peerIds: boolean | readonly string[],
-    usesMinInterval: boolean,
+    equalFromSeconds: number,
   ): PipelineResult {
     if (!outcomes.isSuccess(outcome)) return this.encodeFailure(outcome)
     const { peerBytes, options } = this
@@ -311,9 +311,10 @@ export class HttpTracker {
     const { ipv4PeersWritten: count4, ipv6PeersWritten: count6 } = announcer
     const intervals = {
       intervalSeconds,
-      minIntervalSeconds: usesMinInterval
-        ? intervalSeconds
-        : Math.min(intervalSeconds, options.minIntervalSeconds),
+      minIntervalSeconds:
+        intervalSeconds >= equalFromSeconds
+          ? intervalSeconds
+          : Math.min(intervalSeconds, options.minIntervalSeconds),
     }
     const ip = client.bencodedExternalIp
     let body = ''
@@ -456,7 +457,7 @@ export class HttpTracker {
     if (result === outcomes.RETRY_READ) return void this.retrySequences.push(sequence)
     pendingChanges.releaseSlot(sequence)
     if (result !== outcomes.FORWARD)
-      this.encodeAnnounce(result, client, wantsCompactPeers, wantsPeerIds, announce.usesMinInterval)
+      this.encodeAnnounce(result, client, wantsCompactPeers, wantsPeerIds, announce.equalFromSeconds)
     else if (this.forwardAnnounce(announce) === outcomes.FORWARD) return
     this.sendResponse(responder)
   }
