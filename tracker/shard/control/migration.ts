@@ -10,6 +10,7 @@ import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard, type Migration, type SlotMove } from '../../swarm/slots/ring/topology.ts'
 import { exportSlots, type SlotChunk } from '../../swarm/slots/slot-data.ts'
 import { MAX_CHUNK_WORDS } from '../../swarm/snapshot/restore-chunks.ts'
+import type { Gossip } from './calls.ts'
 import type { ShardNode } from './node.ts'
 import { assertSameSettings } from './plan.ts'
 
@@ -18,13 +19,15 @@ const BUSY_REQUEST_RATE = 100
 const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
 /** A migration has only the data that can be copied in this time, because requests for its slots wait. */
-const MAX_COPY_MS = 1500
+const MAX_COPY_MS = 1800
 /** The line's rate is unknown at first. Later migrations follow the rate of the earlier ones. */
 const FIRST_MIGRATION_BYTES = 32_768
 /** About the size of an exported torrent, peer, account or session. */
 const BYTES_PER_RECORD = 64
 /** Together they stay below Raft's limit on uncommitted data. */
 const MAX_IMPORTS_IN_FLIGHT = 24
+/** The gossip that ends one migration also serves the next, because the line is idle while it is repeated. */
+const MAX_READINESS_AGE_MS = 200
 /** A busy shard pauses after a migration for this multiple of the time for which its slots were frozen. */
 const PAUSE_FACTOR = 4
 const MAX_PAUSE_MS = 1000
@@ -42,8 +45,9 @@ export function nextOwnMove(node: ShardNode): SlotMove | null {
 }
 
 export async function isReadyToImport(node: ShardNode, shard: number): Promise<boolean> {
-  const { importBlocker, config } = await node.gossipWith(shard)
-  return importBlocker === '' && !isConfigBehind(config, configProgressOf(node.host.table.store))
+  const isReady = (gossip: Gossip | null): boolean =>
+    gossip?.importBlocker === '' && !isConfigBehind(gossip.config, configProgressOf(node.host.table.store))
+  return isReady(node.recentGossipOf(shard, MAX_READINESS_AGE_MS)) || isReady(await node.gossipWith(shard))
 }
 
 /**
