@@ -174,6 +174,7 @@ export class Member<T> {
       areProposalsPaused: () =>
         this.leaveJointGuard.pendingProposal !== null || this.leadershipTransfers.timeoutNowSent,
       hasUncommittedEntries: () => this.replica.status.commit < this.replica.status.lastIndex,
+      isSoleVoter: () => this.replica.confState.voters.length === 1,
       sendRejection: (to, incarnation, number) =>
         options.transport.sendBatchRejection(to, incarnation, number),
       onLeadershipChange: (isLeader) => this.onLeadershipChange(isLeader),

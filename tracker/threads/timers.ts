@@ -30,8 +30,10 @@ export const REPLICA_THREAD_PERIODS_MS = {
   maxChecks: 250,
   /** Membership, status reports and addresses. It runs only with other work. */
   upkeep: 200,
-  /** The sync of the log's checkpoint file. */
+  /** The sync of the log's checkpoint file, if that has changed. */
   logFlush: 1000,
   /** An idle leader's empty entries, which advance the cluster time so that peers expire. */
   emptyEntry: 1000,
+  /** The same for a sole voter, which sends no heartbeats. An entry advances the time by at most 2 s. */
+  soleVoterEmptyEntry: 1800,
 } as const

@@ -27,6 +27,7 @@ test('batches of a removed member are not appended after its removal', () => {
     feed,
     forwarder,
     hasUncommittedEntries: () => false,
+    isSoleVoter: () => false,
     areProposalsPaused: () => false,
     sendRejection: () => {},
     onLeadershipChange: () => {},

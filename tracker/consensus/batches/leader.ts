@@ -43,6 +43,7 @@ export type LeaderBatcherOptions<T> = {
   readonly areProposalsPaused: () => boolean
   /** Returns true if the log has uncommitted entries. */
   readonly hasUncommittedEntries: () => boolean
+  readonly isSoleVoter: () => boolean
   readonly sendRejection: (to: number, incarnation: number, wireNumber: number) => void
   readonly onLeadershipChange: (isLeader: boolean) => void
   readonly term: () => number
@@ -126,7 +127,8 @@ export class LeaderBatcher<T> implements EntrySource {
       return this.isBootstrapProposed ? Number.POSITIVE_INFINITY : nowMs
     // A queued batch has already waited at the member that created it.
     if (this.queuedBatches.length > 0) return nowMs
-    return Math.min(this.lastEntryAtMs + REPLICA_THREAD_PERIODS_MS.emptyEntry, feed.nextDueMs(nowMs))
+    const period = this.options.isSoleVoter() ? 'soleVoterEmptyEntry' : 'emptyEntry'
+    return Math.min(this.lastEntryAtMs + REPLICA_THREAD_PERIODS_MS[period], feed.nextDueMs(nowMs))
   }
 
   nextEntry(nowMs: number): Uint8Array {

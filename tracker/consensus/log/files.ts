@@ -27,6 +27,7 @@ export class FileDisk implements LogDisk {
   readonly location: string
   private readonly openKeyValueStore: OpenKeyValueStore
   private checkpointFileFd = -1
+  private readonly checkpointCounts = { written: 0, synced: 0 }
 
   constructor(dir: string, openKeyValue: OpenKeyValueStore) {
     this.location = dir
@@ -90,10 +91,14 @@ export class FileDisk implements LogDisk {
       )
     }
     writeSync(this.checkpointFileFd, bytes, 0, bytes.byteLength, slot * CHECKPOINT_SLOT_BYTES)
+    this.checkpointCounts.written++
   }
 
   async syncCheckpointFile(): Promise<void> {
-    if (this.checkpointFileFd >= 0) await promisify(fsync)(this.checkpointFileFd)
+    const { written, synced } = this.checkpointCounts
+    if (written === synced || this.checkpointFileFd < 0) return
+    await promisify(fsync)(this.checkpointFileFd)
+    this.checkpointCounts.synced = written
   }
 
   async createSnapshotFile(name: string): Promise<SnapshotFileWriter> {
