@@ -248,6 +248,9 @@ spec:
                 lastFailure:
                   description: Error of the last attempt. Absent if that attempt succeeded.
                   type: string
+                resumeTime:
+                  description: End of the last hibernation of the cluster (RFC 3339).
+                  type: string
                 conditions:
                   description: Current conditions of the resource.
                   type: array

@@ -153,6 +153,7 @@ const BACKUP_STATUS_SCHEMA = v.object({
   ),
   lastBytes: optionalField(INT64_SCHEMA, 'Size of the last successful backup, in bytes.'),
   lastFailure: optionalField(STRING_SCHEMA, 'Error of the last attempt. Absent if that attempt succeeded.'),
+  resumeTime: optionalField(STRING_SCHEMA, 'End of the last hibernation of the cluster (RFC 3339).'),
   conditions: CONDITIONS_FIELD,
 })
 

@@ -9,6 +9,7 @@ import {
   conditionState,
   nextCondition,
   type TrackerBackup,
+  type TrackerCluster,
 } from '../api/types.ts'
 import { formatRfc3339 } from '../api/units.ts'
 import {
@@ -58,10 +59,15 @@ export function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBac
 
 type BackupStatus = NonNullable<TrackerBackup['status']> & { readonly conditions: readonly Condition[] }
 
+/** True from the start of a hibernation until the cluster has replicas again. */
+export function isHibernated({ spec, status }: TrackerCluster): boolean {
+  return spec.hibernated === true || (status?.clusterID !== undefined && status.replicas === 0)
+}
+
 /** `obstacle` is the condition for whatever keeps the next backup from starting. */
 export function backupStatusOf(
   backup: TrackerBackup,
-  orphan: boolean,
+  cluster: TrackerCluster | null,
   runs: readonly BackupJobRun[],
   obstacle: ConditionState | null,
   nowMs: number,
@@ -81,11 +87,20 @@ export function backupStatusOf(
   // `lastFailure` starts with the time of the failure, so it can be compared with `lastSuccess`.
   const newestFailure = bad === undefined ? before.lastFailure : `${bad.timestamp}: ${bad.message}`
   const lastFailure = (newestFailure ?? '') > (lastSuccess ?? '') ? newestFailure : undefined
+  const isSuspended = cluster !== null && isHibernated(cluster)
+  const hasResumed = !isSuspended && before.conditions?.[0]?.reason === 'Hibernated'
+  const resumeTime = hasResumed ? formatRfc3339(nowMs) : before.resumeTime
   const readyState = (): ConditionState => {
     if (lastFailure !== undefined) return conditionState('False', 'Failed', lastFailure.replace(/^\S*: /, ''))
-    if (orphan && lastSuccess === undefined)
+    if (cluster === null && lastSuccess === undefined)
       return conditionState('Unknown', 'NoCluster', `TrackerCluster ${backup.spec.clusterName} not found`)
-    const dueMs = nextDueMs(backup, lastSuccess)
+    const dueMs = nextDueMs(backup, lastSuccess, resumeTime)
+    if (isSuspended && dueMs < Infinity)
+      return conditionState(
+        lastSuccess === undefined ? 'Unknown' : 'True',
+        'Hibernated',
+        `backups are suspended while TrackerCluster ${backup.spec.clusterName} is hibernated`,
+      )
     const runSeconds = runs.some((r) => r.state === 'running') ? BACKUP_JOB_DEADLINE_SECONDS : 0
     if (nowMs > dueMs + (BACKUP_START_DEADLINE_SECONDS + runSeconds) * 1000)
       return conditionState(
@@ -106,13 +121,14 @@ export function backupStatusOf(
     lastLocation: lastFile === undefined ? undefined : lastLocation,
     lastBytes,
     lastFailure,
+    resumeTime,
     conditions: [nextCondition(backup, 'Ready', obstacle ?? readyState(), nowMs)],
   }
 }
 
-/** Returns the time at which the first backup after `lastSuccess` is due, or Infinity if none is. */
-function nextDueMs({ metadata, spec }: TrackerBackup, lastSuccess: string | undefined): number {
-  const since = new Date(lastSuccess ?? metadata.creationTimestamp!)
+/** Returns the time at which the first backup after both times is due, or Infinity if none is. */
+function nextDueMs({ metadata, spec }: TrackerBackup, lastSuccess?: string, resumeTime = ''): number {
+  const since = new Date([lastSuccess ?? metadata.creationTimestamp!, resumeTime].sort()[1]!)
   if (spec.schedule === undefined) return lastSuccess === undefined ? since.getTime() : Infinity
   if (spec.suspend) return Infinity
   try {

@@ -101,6 +101,7 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
   w.apiServer.delete('Pod', 'ns', 'b-backup-pod', { force: true })
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(backupStatus(w).lastFile, 'demo-20260103T120001Z.skep')
+  assert.deepEqual(w.apiServer.list('Job'), [], 'a second run could replace the backup')
 })
 
 test('a scheduled backup creates a CronJob, updates it when the cluster is resized, and reports why a run failed', async () => {
@@ -287,6 +288,33 @@ test('a schedule is read as Kubernetes reads it, and a suspended backup is never
     [{ schedule: '0 3 * * *', suspend: true }, 'Waiting'],
   ] as const)
     assert.match(await reconciledCondition(contextWithBackup(spec), '2027-01-01'), new RegExp(expected))
+})
+
+test('a hibernation suspends backups, and the skipped ones are not overdue afterward', async () => {
+  for (const spec of [{ schedule: '0 3 * * *' }, {}]) {
+    const w = contextWithBackup(spec)
+    const setCluster = (hibernated: boolean, replicas: number) =>
+      w.apiServer.updateObject(w.apiServer.get('TrackerCluster', 'ns', 'demo')!, {
+        spec: { hibernated },
+        status: { clusterID: 'c', replicas },
+      })
+    const runs = () =>
+      [...w.apiServer.list('CronJob'), ...w.apiServer.list('Job')].some(({ spec }) => !spec!.suspend)
+    for (const [hibernated, replicas] of [
+      [true, 1],
+      [true, 0],
+      [false, 0],
+    ] as const) {
+      setCluster(hibernated, replicas)
+      assert.match(await reconciledCondition(w, '2026-02-01T12:00Z'), /^Unknown Hibernated/)
+      assert.equal(runs(), false)
+    }
+    setCluster(false, 1)
+    assert.match(await reconciledCondition(w), /Waiting/)
+    assert.match(await reconciledCondition(w, '2026-02-01T13:00Z'), /Waiting/)
+    assert.equal(runs(), true)
+    assert.match(await reconciledCondition(w, '2026-02-02T03:11Z'), /Overdue/)
+  }
 })
 
 test('a refused CronJob or Job shows in the condition until it is admitted', async () => {

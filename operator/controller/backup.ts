@@ -14,7 +14,7 @@ import {
 import { hashOf } from '../resources/drift.ts'
 import { withUserMetadata } from '../resources/metadata.ts'
 import { withHashAnnotation } from '../resources/objects.ts'
-import { backupRunsOf, backupStatusOf } from './backup-status.ts'
+import { backupRunsOf, backupStatusOf, isHibernated } from './backup-status.ts'
 import { clusterState, type ReconcileContext } from './context.ts'
 import { isJobWithoutPod, neverBoundStateOf, toObservedStatefulSet } from './observe-objects.ts'
 import { recordFailure } from './reconcile.ts'
@@ -42,7 +42,7 @@ export async function reconcileBackup(
   }
   obstacle ??= await findCreationFailure(context.api, backup)
   const runs = backupRunsOf(context, backup)
-  const status = backupStatusOf(backup, cluster === null, runs, obstacle, context.nowMs())
+  const status = backupStatusOf(backup, cluster, runs, obstacle, context.nowMs())
   await recordChangeOfReason(context, backup, status.conditions[0]!)
   await writeStatusIfChanged(context, backup, status)
   return runs.some((r) => r.state === 'running') ? REQUEUE_WHILE_JOB_RUNS_MS : REQUEUE_WHEN_IDLE_MS
@@ -130,19 +130,24 @@ async function applyBackupClaimAndJob(
   if (volume !== null) await applyBackupClaim(api, withUserMetadata(volume, cluster.spec))
   // Create no backup Job before the cluster has bootstrapped, because the Job would fail.
   if (cluster.status?.clusterID === undefined) return
-  const size = cluster.status.replicas ?? 1
+  const size = cluster.status.replicas || 1
   const s = withSpecDefaults(cluster.spec, operatorVersion)
   const set = api.getCached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
   // Take the TLS mode from the StatefulSet, not from the spec: if TLS is requested but not yet rolled out,
   // the backup would wait for a missing certificate.
   const plain = set === null || toObservedStatefulSet(set).clientTlsMode === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
-  const run = withHashAnnotation(withUserMetadata(buildBackupJobOrCronJob(backup, effective, size), s))
+  const source = isHibernated(cluster) ? { ...backup, spec: { ...backup.spec, suspend: true } } : backup
+  const run = withHashAnnotation(withUserMetadata(buildBackupJobOrCronJob(source, effective, size), s))
   const kind = run.kind as 'Job' | 'CronJob'
   const existing = api.getCached(kind, namespace, run.metadata.name)
-  // Jobs are immutable, so only a CronJob is updated.
-  if (existing === null || (kind === 'CronJob' && admitted.hasDrifted(run, existing)))
-    admitted.record(run, await api.serverSideApply(run))
+  // Jobs are immutable, so only a CronJob is updated. People and cleaners delete finished Jobs, and a second
+  // run could replace the backup with one of a later state.
+  const needsApply =
+    kind === 'CronJob'
+      ? existing === null || admitted.hasDrifted(run, existing)
+      : existing === null && backup.status?.lastSuccess === undefined && !isHibernated(cluster)
+  if (needsApply) admitted.record(run, await api.serverSideApply(run))
   // A Job whose pod is refused keeps its old template, and would block the corrected one until its deadline.
   if (existing !== null && hashOf(existing) !== hashOf(run))
     for (const job of jobsWithoutPodOf(api, backup))

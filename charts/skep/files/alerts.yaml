@@ -266,7 +266,7 @@ groups:
           description: See the message of the Ready condition. Running pods keep their files, but new pods may wait or get the previous version.
           runbook: docs/kubernetes/runbooks.md#skeptorrentnotready
       - alert: SkepBackupNotReady
-        expr: max by (backup) (skep_backup_ready{reason!="Waiting"}) == 0
+        expr: max by (backup) (skep_backup_ready{reason!~"Waiting|Hibernated"}) == 0
         for: 5m
         labels:
           severity: warning
