@@ -287,7 +287,7 @@ export class AnnouncePipeline {
     // A barred leecher is not in the swarm, which must not be mistaken for its peer limit.
     const verdict =
       this.checksCredentials && !this.isDownloadDenied(words, at)
-        ? this.authenticator.resultAfterCommit(words, at, announcer.isClientInSwarm)
+        ? this.authenticator.resultAfterCommit(words, at, announcer.hasOwnPeer)
         : 'accepted'
     return verdict === 'accepted' ? this.succeed(request, outcomes.COMMITTED) : this.unauthorized(verdict)
   }

@@ -59,8 +59,7 @@ export function listOwnSessions(store: Store, cursor: string, first: number, lim
     cursor || `${cursorFormatterOf(store)(new TransferFeed(store).length)}-${length.toString(16)}`
   const assertCurrent = (): void => {
     const { presenceFrom = 0, isAhead } = parseCursor(store, startCursor)
-    // A snapshot loads the ring after the sessions.
-    if (isAhead || presenceFrom > length || (length > 0 && feed.readLine(length - 1) === null))
+    if (isAhead || presenceFrom > length || !feed.isLoaded)
       throw new ConnectError(
         'cannot list the sessions: this replica is behind the cursor; try again',
         Code.Unavailable,

@@ -90,6 +90,10 @@ function formatJsonLine(transfer: PasskeyTransfer): string {
       peerId: session.peerId.toHex(),
       address: session.address || null,
       port: session.port,
+      ...(session.otherAddress !== '' && {
+        otherAddress: session.otherAddress,
+        otherPort: session.otherPort,
+      }),
       leftBytes: Number(session.leftBytes),
     },
   })
@@ -119,6 +123,9 @@ function presenceOf({ event, session, time }: PasskeyTransfer): string[] {
   if (session === undefined) return when
   return [
     session.address === '' ? 'a browser' : formatEndpoint({ host: session.address, port: session.port }),
+    ...(session.otherAddress === ''
+      ? []
+      : [formatEndpoint({ host: session.otherAddress, port: session.otherPort })]),
     formatPeerId(String.fromCharCode(...session.peerId)),
     // Sessions have 1 in place of an unknown amount, so that 0 always means a seeder.
     `${session.leftBytes === 1n ? 'unknown amount' : formatSize(session.leftBytes)} left`,

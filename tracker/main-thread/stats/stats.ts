@@ -371,7 +371,12 @@ export function tableCapacityBytes(store: Store): number {
       store.forgottenClients.region,
       transfers.region,
     )
-  if (!control.presence) notFilledByClients.push(accounts.apart!.region, presenceLines.region)
+  if (!control.presence)
+    notFilledByClients.push(
+      ...[accounts.apart!, presenceLines, store.lastOtherEndpoints, store.otherEndpoints].map(
+        ({ region }) => region,
+      ),
+    )
   const wordCountOf = (region: Region): number =>
     notFilledByClients.includes(region) ? region.size.usedWords() : region.size.capacityWords(store.limits)
   return 4 * store.memory.regions.reduce((sum, region) => sum + wordCountOf(region), 0)

@@ -70,7 +70,15 @@ const transferSchema = v.object({
   time: v.exactOptional(count),
   event: v.exactOptional(v.picklist(PRESENCE_EVENTS)),
   session: v.exactOptional(
-    v.object({ id: text, peerId: hexInfoHash, address: text, port: count, leftBytes: byteCount }),
+    v.object({
+      id: text,
+      peerId: hexInfoHash,
+      address: text,
+      port: count,
+      otherAddress: v.exactOptional(text),
+      otherPort: v.exactOptional(count),
+      leftBytes: byteCount,
+    }),
   ),
 })
 const SESSIONS_SERVICE = {

@@ -1,7 +1,13 @@
 // What accounting needs from the swarms. peers/passkey-peers.ts implements it.
 
 import type { Account } from '../records/accounting.ts'
+import type { ReadonlyWords } from '../records/record.ts'
 import type { Announce } from './announce.ts'
+
+/** An address of one or four words and a port, both in network byte order. */
+export type Endpoint = { readonly address: ReadonlyWords; readonly port: number }
+
+export type StoredPeer = Endpoint & { readonly ageBuckets: number }
 
 /** The stored peers of an account's client, which has at most one in each address family. */
 export type AccountPeers = {
@@ -14,10 +20,10 @@ export type AccountPeers = {
    * ignores browsers: their replica refreshes them, and several users may announce one peer ID.
    */
   seederAgeOf(account: Account): number | null
-  /**
-   * Tells whether an announce comes from the peer's address and port, or only from its address (IPv6: /64).
-   */
-  matchEndpoint(account: Account, announce: Announce): 'endpoint' | 'address' | 'none'
+  /** Returns the client's peer in one address family, or null. It is valid until the swarm changes. */
+  peerOf(account: Account, isIpv6: boolean): StoredPeer | null
+  /** True if any client has a peer at the account's last endpoint. */
+  isEndpointTaken(account: Account): boolean
   /** Does not remove a browser, which only the replica that holds its connection can do. */
   evict(account: Account): void
   /** Returns what the peer has stored of its last announce, or null. It prefers an address that seeds. */

@@ -9,6 +9,7 @@ import type { Store } from '../table/store.ts'
 import type { AccountPeers } from './account-peers.ts'
 import type { Accounts } from './accounts.ts'
 import { sweepShareOf } from './capacity.ts'
+import type { PeerLimit } from './peer-limit.ts'
 import type { PresenceFeed } from './presence.ts'
 import type { SeedTime } from './seed-time.ts'
 
@@ -21,6 +22,7 @@ type Parts = {
   readonly store: Store
   readonly accounts: Accounts
   readonly peers: AccountPeers
+  readonly peerLimit: PeerLimit
   readonly presence: PresenceFeed
   readonly seedTime: SeedTime
 }
@@ -57,7 +59,10 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
     const looksUpPeer = lookupsLeft-- > 0 || isEvicted
     if (credential !== null && !looksUpPeer) continue
     if (credential === null) accounts.expire(account)
-    else if (!seedTime.noteRefresh(account) && !peers.isInSwarm(account)) {
+    else if (
+      !seedTime.noteRefresh(account) &&
+      !(isEvicted ? peers.isInSwarm(account) : accounts.isPresent(account))
+    ) {
       if (peers.isServed(account) && accounts.expire(account) && !isEvicted) evictionsLeft--
     } else if (presence.isOn && account.lastLine === null) {
       // The peer was restored, or joined while presence was off.
@@ -68,9 +73,8 @@ export function sweepAccounts(parts: Parts, stepMs: number): void {
 }
 
 /** True if the credential has changed since the client's last announce, so that the client must leave. */
-function breaksRules({ accounts, peers }: Parts, account: Account, credential: CredentialRecord): boolean {
-  if (accounts.exceedsPeerLimit(account, credential) || account.resetCount !== credential.resetCount)
-    return true
+function breaksRules({ peerLimit, peers }: Parts, account: Account, credential: CredentialRecord): boolean {
+  if (peerLimit.isExceededBy(account, credential) || account.resetCount !== credential.resetCount) return true
   const announce = credential.isSeedOnly ? peers.lastAnnounceOf(account) : null
   return announce !== null && (announce.header & SEEDER_FLAG) === 0
 }

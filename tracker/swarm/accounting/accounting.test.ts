@@ -320,10 +320,8 @@ test("if two clients compete for the last place under a passkey's peer limit, th
     peerId: clientNumber,
     reports: [],
   })
-  const last = [
-    (world: AccountingHarness) => world.encodeAnnounceBatch(8, 1, client(200), start, 1, STARTED_EVENT_FLAG),
-  ]
-  last.push((world) => world.encodeAnnounceBatch(9, 1, client(201), start, 1, STARTED_EVENT_FLAG))
+  const last = [(world: AccountingHarness) => world.encodeAnnounceBatch(8, 1, client(200), start, 1, 0)]
+  last.push((world) => world.encodeAnnounceBatch(9, 1, client(201), start, 1, 0))
   const stays = [last, last.toReversed()].map((order) => {
     const world = new AccountingHarness()
     for (let n = 1; n < 100; n++) world.applyAnnounce(client(n), start, 1, STARTED_EVENT_FLAG)

@@ -3,7 +3,8 @@
 //
 // A client of a passkey is in two tables:
 // - Its *account* (accounts.ts) exists while it is in a swarm, and takes a place under the passkey's peer
-//   limit. It lets a front end see whether an announce is news, and lets a revocation find the peer.
+//   limit (peer-limit.ts). It lets a front end see whether an announce is news, and lets a revocation find
+//   the peer.
 // - Its *session* (ledger.ts) remembers the byte totals of one run of the client, and outlives the account.
 //   sessions.ts compares each announce with it, and decides the *credit*: the bytes that are new.
 //   seed-time.ts adds the time for which the client has seeded.
@@ -21,10 +22,11 @@ import type { Store } from '../table/store.ts'
 import { idleBucketsOf } from './account-finder.ts'
 import type { AccountPeers } from './account-peers.ts'
 import { sweepAccounts } from './account-sweep.ts'
-import { Accounts } from './accounts.ts'
+import { Accounts, type Client } from './accounts.ts'
 import { Announce, isAccountable } from './announce.ts'
 import { TransferFeed } from './feed.ts'
 import { SessionLedger } from './ledger.ts'
+import { PeerLimit } from './peer-limit.ts'
 import { PresenceFeed } from './presence.ts'
 import { continuesSeeding, SeedTime, seedTimeCredit } from './seed-time.ts'
 import type { Credit } from './sessions.ts'
@@ -34,6 +36,7 @@ export class Accounting {
   readonly peers: AccountPeers
   readonly accounts: Accounts
   readonly ledger: SessionLedger
+  readonly peerLimit: PeerLimit
   readonly feed: TransferFeed
   readonly presence: PresenceFeed
   readonly seedTime: SeedTime
@@ -43,9 +46,10 @@ export class Accounting {
     this.peers = peers
     this.ledger = new SessionLedger(store)
     this.feed = new TransferFeed(store)
-    this.presence = new PresenceFeed(store)
+    this.presence = new PresenceFeed(store, peers)
     this.seedTime = new SeedTime(store, peers, this.feed)
     this.accounts = new Accounts(store, peers, this.presence, this.seedTime)
+    this.peerLimit = new PeerLimit(store, this.accounts, peers, this.ledger)
   }
 
   /**
@@ -71,7 +75,7 @@ export class Accounting {
       this.record(announce, credential, account, 'leaves')
       return this.refuse()
     }
-    if (account === null && !this.accounts.makeRoomUnderPeerLimit(announce, credential)) return this.refuse()
+    if (account === null && !this.peerLimit.makeRoom(announce, credential)) return this.refuse()
     this.record(announce, credential, account, 'stays')
     return true
   }
@@ -82,6 +86,20 @@ export class Accounting {
     const announce = new Announce(this.store, words, at)
     const credential = this.credentialOf(announce)
     if (credential !== null) this.record(announce, credential, this.accounts.find(announce), 'leaves')
+  }
+
+  /**
+   * Call before the change record at words[at] overwrites the peer of another client. Returns true if that
+   * client keeps its account. It does not if the record is a `started` of its passkey, which is its restart.
+   */
+  displace(client: Client, words: Int32Array, at: number): boolean {
+    const account = this.accounts.find(client)
+    if (account === null) return false
+    this.seedTime.noteRefresh(account)
+    const announce = isAccountable(words[at]!) ? new Announce(this.store, words, at) : null
+    if (announce?.event === 'started' && announce.passkey === client.passkey) return false
+    this.accounts.displace(account)
+    return true
   }
 
   /**

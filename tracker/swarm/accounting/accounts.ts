@@ -1,18 +1,23 @@
-// Opens, renews and closes accounts, and enforces the peer limit of a passkey. Only the state machine uses
-// it.
+// Opens, renews and closes accounts. Only the state machine uses it.
+//
+// A swarm has one peer per address and port, but several users can have the same ones: libtorrent announces
+// port 1 through a proxy. Each announce then *displaces* the previous client, which keeps its account for as
+// long as its peer would have stayed.
 
 import { peekCredential } from '../credentials/credentials.ts'
-import { type Account, EXPORTED_ACCOUNT } from '../records/accounting.ts'
+import { ACCOUNT, type Account, EXPORTED_ACCOUNT } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
 import { type EditableViewOf, type ReadonlyWords, type ViewOf, wordsOf } from '../records/record.ts'
-import { isWebPeer } from '../table/change.ts'
+import { isWebPeer, networkPortOf } from '../table/change.ts'
+import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { AccountFinder, idleBucketsOf } from './account-finder.ts'
 import type { AccountPeers } from './account-peers.ts'
 import type { Announce } from './announce.ts'
 import { hasRoomForPasskey, recentCapacityOf } from './capacity.ts'
 import type { PresenceFeed } from './presence.ts'
-import type { SeedTime } from './seed-time.ts'
+import { longestIntervalSecondsOf, PEER_LIFETIME_INTERVALS, type SeedTime } from './seed-time.ts'
 
 /** Selects records by the info_hash at words[at]. */
 export type InfoHashFilter = (words: ReadonlyWords, at: number) => boolean
@@ -53,10 +58,38 @@ export class Accounts {
     renewed.totalsHash = totalsHash
     renewed.renewedBucket = renewed.notedBucket = this.store.currentTimeBucket
     renewed.resetCount = credential.resetCount
-    if (!isWebPeer(announce.header)) return
-    renewed.isWebPeer = true
-    renewed.webKeyStart = announce.address
-    renewed.webKeyEnd = announce.header >>> 16
+    renewed.isDisplaced = false
+    // A client that also announces as a browser must keep the endpoint that finds that peer.
+    if (isWebPeer(announce.header)) renewed.isWebPeer = true
+    else if (account.isWebPeer || this.store.clusterVersion < ROAMING_CLIENTS_VERSION) return
+    announce.copyAddress(renewed.memory.words, renewed.offset + ACCOUNT.offsets.address)
+    renewed.port = networkPortOf(announce.header)
+  }
+
+  /** Keeps the account of a client whose peer goes to another client. */
+  displace(account: Account): void {
+    const { store } = this
+    const displaced = this.table.edit(account)
+    displaced.isDisplaced = true
+    const silentBuckets = Math.min(this.silentBucketsOf(account), store.bucketsSince(account.notedBucket))
+    displaced.notedBucket = store.currentTimeBucket - silentBuckets
+  }
+
+  /** True if the client has a peer, or was displaced and is not yet due to expire. */
+  isPresent(account: Account): boolean {
+    const { store, peers } = this
+    if (peers.isInSwarm(account)) return true
+    if (store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
+    // Without peer details, a peer does not lead to its account, so the displacement is noticed only now.
+    if (!store.limits.details && !account.isWebPeer && peers.isEndpointTaken(account)) this.displace(account)
+    const lifetimeMs = PEER_LIFETIME_INTERVALS * longestIntervalSecondsOf(store) * 1000
+    return account.isDisplaced && this.silentBucketsOf(account) <= Math.ceil(lifetimeMs / TIME_BUCKET_MS)
+  }
+
+  /** Returns the number of time buckets since the client's last announce. */
+  silentBucketsOf(account: Account): number {
+    const ages = [false, true].flatMap((isIpv6) => this.peers.peerOf(account, isIpv6)?.ageBuckets ?? [])
+    return ages.length > 0 ? Math.min(...ages) : this.store.bucketsSince(account.notedBucket)
   }
 
   /** Removes the peers of a client that has not announced `stopped`. */
@@ -79,53 +112,11 @@ export class Accounts {
     this.table.remove(account)
   }
 
-  /**
-   * Makes room for a client that has no account in the torrent, and returns false if there is none. At the
-   * passkey's peer limit, a client that has restarted without announcing `stopped` evicts its old self.
-   */
-  makeRoomUnderPeerLimit(announce: Announce, { maxPeers, peers }: CredentialRecord): boolean {
-    // `peers` counts all torrents together, so it can only be higher than the count in this one.
-    if (maxPeers === 0 || peers < maxPeers) return true
-    const { passkey, infoHash, peerIdHash } = announce
-    const others = this.table.findAll(this.finder.keyFor(passkey, infoHash, 0, peerIdHash))
-    if (others.length < maxPeers) return true
-    const replaced = this.findReplaceable(others, announce)
-    if (replaced === undefined) return false
-    this.evict(replaced)
-    this.expire(replaced)
-    return true
-  }
-
-  /**
-   * Returns the account that the announcing client may take over: one whose peer has left the swarm, or is at
-   * the client's endpoint. A `started` also replaces the least recently renewed client at the same address,
-   * because a client may choose a new port after a crash.
-   */
-  private findReplaceable(oldestFirst: Account[], announce: Announce): Account | undefined {
-    const { peers, store } = this
-    const matchOf = (account: Account) =>
-      isWebPeer(announce.header) ? 'none' : peers.matchEndpoint(account, announce)
-    const vacant = oldestFirst.findLast(
-      (account) => !peers.isInSwarm(account) || matchOf(account) === 'endpoint',
-    )
-    if (vacant !== undefined || announce.event !== 'started') return vacant
-    const sameAddress = oldestFirst.filter((account) => matchOf(account) === 'address')
-    return sameAddress.sort((a, b) => idleBucketsOf(store, b) - idleBucketsOf(store, a))[0]
-  }
-
   /** Gives an account the key that suits its passkey's current peer limit. */
   updateKey(account: Account, { maxPeers }: CredentialRecord): void {
     const peerIdHashOrZero = maxPeers === 0 ? account.peerIdHash : 0
     if (account.peerIdHashOrZero !== peerIdHashOrZero)
       this.table.changeKey(account, (changed) => (changed.peerIdHashOrZero = peerIdHashOrZero))
-  }
-
-  /** True if older clients fill the passkey's peer limit in the account's torrent. */
-  exceedsPeerLimit(account: Account, { maxPeers }: CredentialRecord): boolean {
-    const { table } = this
-    if (maxPeers === 0 || account.next === 0) return false
-    const older = table.findAll(table.keyOf(account), account)
-    return older.length >= maxPeers && older.filter((other) => this.peers.isInSwarm(other)).length >= maxPeers
   }
 
   /**
@@ -137,6 +128,7 @@ export class Accounts {
     const account = this.table.read(index)
     if (!this.table.isInUse(account) || !isSelected(account.infoHash, 0)) return null
     copyExportedFields(account, exported)
+    exported.isDisplaced = account.isDisplaced
     exported.idleBuckets = idleBucketsOf(this.store, account)
     exported.notedAge = this.store.bucketsSince(account.notedBucket)
     return wordsOf(exported)
@@ -152,6 +144,7 @@ export class Accounts {
       account.notedBucket = this.store.currentTimeBucket - exported.notedAge
       if (known !== null) continue
       copyExportedFields(exported, account)
+      account.isDisplaced = exported.isDisplaced && this.store.clusterVersion >= ROAMING_CLIENTS_VERSION
       account.renewedBucket = this.store.currentTimeBucket - exported.idleBuckets
       const announce = this.presence.isOn ? this.peers.lastAnnounceOf(account) : null
       if (announce !== null) this.presence.adopt(account, announce)
@@ -176,8 +169,8 @@ export class Accounts {
       this.table.edit(account).notedBucket = this.store.currentTimeBucket
       if (!presence.isOn && account.lastLine === null) continue
       const announce = peers.lastAnnounceOf(account)
-      // A restore keeps the connected browsers.
-      if (announce === null && peers.isInSwarm(account)) continue
+      // A restore keeps the connected browsers and the displaced clients.
+      if (announce === null && this.isPresent(account)) continue
       if (announce !== null && presence.isOn) presence.adopt(account, announce)
       else presence.forget(account)
     }
@@ -200,7 +193,7 @@ export class Accounts {
 }
 
 /** What identifies an account. */
-type Client = Pick<Account, 'passkey' | 'infoHash' | 'peerIdHash'>
+export type Client = Pick<Account, 'passkey' | 'infoHash' | 'peerIdHash'>
 
 const EXPORTED_FIELDS = [
   'passkey',
@@ -208,8 +201,8 @@ const EXPORTED_FIELDS = [
   'peerIdHash',
   'totalsHash',
   'isWebPeer',
-  'webKeyStart',
-  'webKeyEnd',
+  'address',
+  'port',
   'resetCount',
 ] as const
 type ExportedFields = Pick<EditableViewOf<typeof EXPORTED_ACCOUNT>, (typeof EXPORTED_FIELDS)[number]>

@@ -86,6 +86,11 @@ export class Announce implements Report {
     return this.words.subarray(this.at + 1, this.body)
   }
 
+  /** Copies `address` to four words of `to`, without allocating. */
+  copyAddress(to: Int32Array, at: number): void {
+    for (let i = 0; i < 4; i++) to[at + i] = this.at + 1 + i < this.body ? this.words[this.at + 1 + i]! : 0
+  }
+
   get peerId(): Int32Array {
     return this.words.subarray(this.body + PEER_ID, this.body + KEY)
   }

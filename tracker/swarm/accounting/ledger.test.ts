@@ -209,18 +209,93 @@ test('a peer that leaves without its passkey frees its place', () => {
   assert.equal(site.totalsOf('solo').peers, 0)
 })
 
-test('a crashed client replaces its old peer from a new port, but a client at another address does not', () => {
+test('a crashed client replaces its old peer at its address always, and at another one three times per hour', () => {
   for (const [first, second, other] of [
-    ['8.0.0.1', '8.0.0.1', '8.0.0.2'],
-    ['2a00::1', '2a00::2', '2a00:0:0:1::1'],
+    ['8.0.0.1', '8.0.0.1', (n: number) => `8.0.0.${n}`],
+    ['2a00::1', '2a00::2', (n: number) => `2a00:0:0:${n}::1`],
   ] as const) {
     const site = new TestSite()
-    const refused = () => site.store.readCounter('peers_refused_by_passkey')
-    site.announce({ user: 'solo', ...START }, { address: first }, { address: second, port: 7000, peerId: 2 })
-    assert.deepEqual([site.store.peerCount, refused()], [1, 0])
-    site.announce({ user: 'solo' }, { ...START, address: other, peerId: 3 }, { address: first })
-    assert.deepEqual([site.store.peerCount, refused()], [1, 2])
+    const state = () => [site.store.peerCount, site.store.readCounter('peers_refused_by_passkey')]
+    const restart = (peerId: number, address: string) =>
+      site.announce({ user: 'solo', ...START, address, port: 7000 + peerId, peerId })
+    for (let n = 1; n < 10; n++) restart(n, n % 2 ? first : second)
+    for (let n = 10; n < 13; n++) restart(n, other(n))
+    assert.deepEqual(state(), [1, 0])
+    // A `stopped` frees the place, but does not renew the replacements.
+    site.announce({ user: 'solo', address: other(12), peerId: 12 }, stop(0), START)
+    site.advanceSeconds(3599)
+    restart(13, other(13))
+    assert.deepEqual(state(), [1, 1])
+    site.advanceSeconds(1)
+    restart(13, other(13))
+    assert.deepEqual(state(), [1, 1])
   }
+})
+
+test('a client that was replaced at its own endpoint does not return without `started`', () => {
+  const site = new TestSite()
+  site.announce({ user: 'solo' }, START, { ...START, peerId: 2 })
+  site.advanceSeconds(20)
+  site.announce({ user: 'solo' }, {}, { peerId: 2 })
+  assert.equal(site.store.readCounter('peers_refused_by_passkey'), 1)
+})
+
+for (const details of [true, false])
+  test(`users of one endpoint keep their places and seed time, ${details ? 'with' : 'without'} peer details`, () => {
+    const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, details }))
+    const seedSecondsOf = (user: string) =>
+      new TransferFeed(site.store)
+        .read(0, 99)
+        .reduce((sum, t) => sum + (t.name === user ? t.seedSeconds : 0), 0)
+    // They even have one peer ID.
+    for (const fields of [START, {}, {}])
+      for (const user of ['solo', 'ada']) {
+        site.receive({ user, left: 0, ...fields })
+        site.advanceSeconds(100)
+      }
+    site.announce({ user: 'solo', peerId: 2, ...VPN })
+    assert.equal(site.store.readCounter('peers_refused_by_passkey'), 1)
+    site.announce({ user: 'solo', left: 0 }, stop(0))
+    assert.deepEqual([site.store.peerCount, seedSecondsOf('solo'), seedSecondsOf('ada')], [1, 600, 400])
+  })
+
+test('presence keeps a displaced client until it expires or is revoked, but not one that has restarted', () => {
+  const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, details: true }))
+  const { presence } = site.applier.tableWriter.accounting
+  let next = 0
+  const linesAfter = (seconds: number): string[] => {
+    site.advanceSeconds(seconds)
+    const lines = Array.from({ length: presence.length - next }, () => presence.readLine(next++)!.presence)
+    return lines.map(({ name, event }) => `${name} ${event}`)
+  }
+  site.applier.apply(settingsEntry({ presence: true, intervalSeconds: 60, intervalMaxSeconds: 60 }))
+  site.addPasskey('eve')
+  site.announce(START, { user: 'eve', peerId: 4 }, { user: 'solo' }, { peerId: 2, left: 0 }, { peerId: 3 })
+  assert.deepEqual(linesAfter(100).slice(4), ['ada expired'])
+  assert.equal(site.store.readCounter('completions'), 0, "a seeder does not complete another user's download")
+  site.applier.apply(revokeCredentialEntry({ kind: 'passkey', name: 'eve' }))
+  site.announce({ peerId: 3 })
+  assert.deepEqual(linesAfter(2), ['eve expired'])
+  assert.deepEqual(linesAfter(50), ['solo expired'])
+})
+
+test('presence has both endpoints of a dual-stack client', () => {
+  const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, details: true }))
+  const { presence } = site.applier.tableWriter.accounting
+  site.applier.apply(settingsEntry({ presence: true }))
+  // The fixture takes ports in network byte order.
+  const ipv6 = { address: '2a00::1', port: 0x200 }
+  site.announce({ ...START, left: 0 }, { port: 0x100 }, ipv6, ipv6, { address: '8.0.0.2', port: 0x100 })
+  const lines = Array.from({ length: presence.length }, (_, i) => presence.readLine(i)!.presence)
+  assert.deepEqual(
+    lines.map(({ session }) => [session!.address, session!.port, session!.otherAddress, session!.otherPort]),
+    [
+      ['8.0.0.1', 1, undefined, undefined],
+      ['2a00::1', 2, '8.0.0.1', 1],
+      ['8.0.0.2', 1, '2a00::1', 2],
+    ],
+  )
+  assert.deepEqual(presence.readLastLine(0), lines[2])
 })
 
 test('a snapshot holds the state from when it began, and a backup keeps sessions and pairs but not the feed', async () => {

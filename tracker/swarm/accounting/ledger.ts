@@ -16,9 +16,10 @@ import { invariant } from '@skep/wire/invariant.ts'
 import { peekCredential, slotOfNumber } from '../credentials/credentials.ts'
 import { SESSION, type StoredSession } from '../records/accounting.ts'
 import { clearRecord, copyRecord, wordsOf } from '../records/record.ts'
+import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import type { Store } from '../table/store.ts'
 import { MAX_INTERVALS_WITHOUT_COMMIT } from './account-finder.ts'
-import type { InfoHashFilter } from './accounts.ts'
+import type { Client, InfoHashFilter } from './accounts.ts'
 import type { Announce } from './announce.ts'
 import { hasRoomForPasskey, recentCapacityOf, sweepShareOf } from './capacity.ts'
 import {
@@ -29,6 +30,7 @@ import {
   isSeeding,
   longestIntervalSecondsOf,
   PEER_LIFETIME_INTERVALS,
+  seedsAfterMove,
 } from './seed-time.ts'
 import { applyReport, type Credit, MAX_DELAY_SECONDS, type Session } from './sessions.ts'
 
@@ -40,6 +42,9 @@ const ENDED_SESSION_RETENTION_SECONDS = 3600
 const SHORT_ENDED_SESSION_RETENTION_SECONDS = 600
 /** Space is short above these fractions of the capacity, for all sessions and for those of one passkey. */
 const [SHORT_ABOVE_FILL, SHORT_ABOVE_PASSKEY_FILL] = [1 / 2, 1 / 8]
+const HOUR_SECONDS = 3600
+/** No peer ID has this hash. */
+const NO_CLIENT = 0
 
 export class SessionLedger {
   private readonly store: Store
@@ -63,19 +68,12 @@ export class SessionLedger {
     const before = sessions.findAll(key).map((session) => sessions.edit(session))
     const after: Session[] = [...before]
     const seeding = before.filter(isSeeding)
-    const seedSeconds = endSeeding(
-      store,
-      seeding[0],
-      wasInSwarm && continuesSeeding(announce) ? announce.announcedAt : null,
-    )
+    const hasSeeded =
+      wasInSwarm && (continuesSeeding(announce) || seedsAfterMove(store, seeding[0], announce))
+    const seedSeconds = endSeeding(store, seeding[0], hasSeeded ? announce.announcedAt : null)
     const credit = applyReport(after, announce, {
       blankSession,
-      mayOpenSession: () =>
-        hasRoomForPasskey(
-          recentCapacityOf(store),
-          sessions.state.count,
-          sessionCountOf(store, announce.passkey),
-        ),
+      mayOpenSession: () => this.hasRoomFor(announce.passkey),
       mayHaveBeenForgotten: this.lostSessionSeconds > 0 || store.forgottenClients.mayHave(key),
     })
     credit.seedSeconds = seedSeconds
@@ -87,6 +85,32 @@ export class SessionLedger {
     for (const session of before) if (!after.includes(session)) this.removeSession(session)
     if (after.includes(blankSession)) this.insertSession(blankSession)
     return credit
+  }
+
+  /** Returns when a client last announced in the torrent of `announce`, or null if it has no session. */
+  lastSeenOf({ passkey, infoHash, v1InfoHash }: Announce, peerIdHash: number): number | null {
+    const key = this.sessions.keyOf(this.blankSessionFor({ passkey, infoHash, v1InfoHash, peerIdHash }))
+    const times = this.sessions.findAll(key).map(({ seenAt }) => seenAt)
+    return times.length === 0 ? null : Math.max(...times)
+  }
+
+  /**
+   * Records that an announce replaces another client of its passkey (peer-limit.ts). Returns false if the
+   * swarm has had `maxPerHour` of those, or there is no space. Each is stored as a stopped session without a
+   * client, so it outlasts the clients, moves between shards and expires like any session.
+   */
+  claimReplacement(announce: Announce, maxPerHour: number): boolean {
+    const { sessions } = this
+    const { now, passkey, infoHash } = announce
+    // The two swarms of a hybrid torrent count separately, because a restart replaces a client in each.
+    const record = this.blankSessionFor({ passkey, infoHash, v1InfoHash: null, peerIdHash: NO_CLIENT })
+    const recent = sessions
+      .findAll(sessions.keyOf(record))
+      .filter(({ seenAt }) => now - seenAt < HOUR_SECONDS)
+    if (recent.length >= maxPerHour || !this.hasRoomFor(passkey)) return false
+    record.isStopped = true
+    record.startedAt = record.changedAt = record.seenAt = now
+    return this.insertSession(record) !== null
   }
 
   /** Records a completion in the client's sessions. Returns false if one of them has it already. */
@@ -122,7 +146,11 @@ export class SessionLedger {
     control.sessionSweepCursor = (control.sessionSweepCursor + checks) % highWater
   }
 
-  private retentionSecondsOf({ passkey, isStopped, isSuperseded }: StoredSession, capacity: number): number {
+  private retentionSecondsOf(
+    { passkey, peerIdHash, isStopped, isSuperseded }: StoredSession,
+    capacity: number,
+  ): number {
+    if (peerIdHash === NO_CLIENT && this.store.clusterVersion >= ROAMING_CLIENTS_VERSION) return HOUR_SECONDS
     const isSpaceShort =
       this.sessions.state.count > capacity * SHORT_ABOVE_FILL ||
       sessionCountOf(this.store, passkey) > capacity * SHORT_ABOVE_PASSKEY_FILL
@@ -199,13 +227,23 @@ export class SessionLedger {
   }
 
   /** Returns a session that has only the announce's key. It is valid until the next call. */
-  private blankSessionFor({ passkey, infoHash, v1InfoHash, peerIdHash }: Announce) {
+  private blankSessionFor({
+    passkey,
+    infoHash,
+    v1InfoHash,
+    peerIdHash,
+  }: Client & Pick<Announce, 'v1InfoHash'>) {
     const session = this.scratch
     clearRecord(session)
     session.passkey = passkey
     session.infoHash = v1InfoHash ?? infoHash
     session.peerIdHash = peerIdHash
     return session
+  }
+
+  private hasRoomFor(passkey: number): boolean {
+    const { store, sessions } = this
+    return hasRoomForPasskey(recentCapacityOf(store), sessions.state.count, sessionCountOf(store, passkey))
   }
 
   private insertSession(source: StoredSession) {

@@ -8,14 +8,17 @@ import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import { decodeName, findCredential } from '../credentials/credentials.ts'
 import {
   type Account,
+  OTHER_ENDPOINT,
   type PRESENCE_EVENTS,
   PRESENCE_LINE,
   type PresenceLine,
 } from '../records/accounting.ts'
-import { clearRecord, copyRecord, isEqual, toBytes } from '../records/record.ts'
-import { isWebPeer, portOf } from '../table/change.ts'
+import { clearRecord, copyRecord, isEqual, toBytes, type ViewOf } from '../records/record.ts'
+import { isWebPeer, portOf, word0For } from '../table/change.ts'
+import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import { setChecksum, tryCopyChecksummed } from '../table/record-ring.ts'
 import type { Store } from '../table/store.ts'
+import type { AccountPeers } from './account-peers.ts'
 import { type Announce, hashPeerId } from './announce.ts'
 
 /** A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ. */
@@ -37,6 +40,9 @@ export type Presence = {
     /** A browser has the address '' and the port 0. */
     readonly address: string
     readonly port: number
+    /** A dual-stack client's endpoint in the other address family. */
+    readonly otherAddress?: string
+    readonly otherPort?: number
     readonly leftBytes: number
   }
 }
@@ -44,11 +50,15 @@ export type Presence = {
 export class PresenceFeed {
   private readonly store: Store
   private readonly ring: Store['presenceLines']
+  private readonly peers: AccountPeers | undefined
   /** The line that is being read or written. */
   private readonly line = PRESENCE_LINE.create()
+  private readonly otherEndpoint = OTHER_ENDPOINT.create()
 
-  constructor(store: Store) {
+  /** Only the state machine has `peers`. */
+  constructor(store: Store, peers?: AccountPeers) {
     this.store = store
+    this.peers = peers
     this.ring = store.presenceLines
   }
 
@@ -65,17 +75,35 @@ export class PresenceFeed {
     return this.ring.oldestSequence
   }
 
+  /** False while a snapshot is being loaded. It has the rings after the last lines of the accounts. */
+  get isLoaded(): boolean {
+    const { ring, line, otherEndpoint } = this
+    const { otherEndpoints } = this.store
+    return (
+      (ring.length === 0 || ring.tryRead(ring.length - 1, line)) &&
+      (otherEndpoints.length === 0 || otherEndpoints.tryRead(otherEndpoints.length - 1, otherEndpoint))
+    )
+  }
+
   /** Returns a line and its place among the transfers, or null if it is not readable. */
   readLine(sequence: number): { presence: Presence; nextTransfer: number; hasTransfer: boolean } | null {
-    const { line } = this
+    const { line, otherEndpoint } = this
     if (!this.ring.tryRead(sequence, line)) return null
-    return { presence: decodeLine(line), nextTransfer: line.nextTransfer, hasTransfer: line.hasTransfer }
+    if (line.hasOtherEndpoint && !this.store.otherEndpoints.tryRead(sequence, otherEndpoint)) return null
+    const { nextTransfer, hasTransfer } = line
+    return { presence: decodeLine(line, otherEndpoint), nextTransfer, hasTransfer }
   }
 
   /** Returns the last line of the account with this index. Returns null if it has none, or is getting one. */
   readLastLine(index: number): Presence | null {
-    const { lastLine } = this.store.accounts.peek(index)
-    return lastLine !== null && tryCopyChecksummed(lastLine, index, this.line) ? decodeLine(this.line) : null
+    const { line, otherEndpoint, store } = this
+    const { lastLine } = store.accounts.peek(index)
+    const isRead =
+      lastLine !== null &&
+      tryCopyChecksummed(lastLine, index, line) &&
+      (!line.hasOtherEndpoint ||
+        tryCopyChecksummed(store.lastOtherEndpoints.peek(index), index, otherEndpoint))
+    return isRead ? decodeLine(line, otherEndpoint) : null
   }
 
   /**
@@ -85,8 +113,8 @@ export class PresenceFeed {
   recordAnnounce(account: Account, event: PresenceEvent, announce: Announce, hasTransfer: boolean): void {
     if (!this.isOn) return void this.forget(account)
     const { lastLine } = account
-    if (!this.describe(lastLine, announce)) return
-    if (lastLine !== null && event === 'updated' && !hasTransfer && isEqual(lastLine, this.line)) return
+    if (!this.describe(account, announce)) return
+    if (event === 'updated' && !hasTransfer && this.isLastLineOf(account)) return
     // rain 2.3.1 sends the torrent's full size with `stopped`, even as a seeder.
     if (lastLine !== null && event === 'stopped')
       this.line.leftBytes = Math.min(this.line.leftBytes, lastLine.leftBytes)
@@ -95,6 +123,7 @@ export class PresenceFeed {
     // Change the account first, so that a listing has everything before its cursor.
     if (hasLeft) this.store.accounts.edit(account).lastLine = null
     else this.storeLastLine(account)
+    if (this.line.hasOtherEndpoint) this.store.otherEndpoints.append(this.otherEndpoint, this.length)
     this.ring.append(this.line)
   }
 
@@ -104,6 +133,7 @@ export class PresenceFeed {
     const { lastLine } = account
     if (lastLine === null) return
     copyRecord(lastLine, this.line)
+    this.line.hasOtherEndpoint = false
     this.stamp('expired', hasTransfer)
     this.store.accounts.edit(account).lastLine = null
     this.ring.append(this.line)
@@ -111,7 +141,7 @@ export class PresenceFeed {
 
   /** Sets the last line of an account from another shard or a backup. The site learns of it by a resync. */
   adopt(account: Account, announce: Announce): void {
-    if (!this.describe(account.lastLine, announce)) return
+    if (!this.describe(account, announce)) return
     this.stamp('updated', false)
     this.storeLastLine(account)
     this.requestResync()
@@ -141,8 +171,9 @@ export class PresenceFeed {
   }
 
   /** Sets `line` to the client's state after an announce. Returns false without a valid passkey. */
-  private describe(lastLine: PresenceLine | null, announce: Announce): boolean {
-    const { line } = this
+  private describe(account: Account, announce: Announce): boolean {
+    const { line, otherEndpoint } = this
+    const { lastLine } = account
     if (lastLine !== null) copyRecord(lastLine, line)
     else {
       const credential = findCredential(this.store, announce.passkey)
@@ -158,7 +189,25 @@ export class PresenceFeed {
     line.isIpv6 = announce.isIpv6
     line.address = announce.address
     line.port = line.isWebPeer ? 0 : portOf(announce.header)
+    const isFirstAnnounce = lastLine === null && announce.event === 'started'
+    const hasOneEndpoint =
+      isFirstAnnounce || line.isWebPeer || this.store.clusterVersion < ROAMING_CLIENTS_VERSION
+    const other = hasOneEndpoint ? null : this.peers!.peerOf(account, !announce.isIpv6)
+    line.hasOtherEndpoint = other !== null
+    if (other === null) return true
+    otherEndpoint.address = other.address
+    otherEndpoint.port = portOf(word0For(other.port, false, false))
     return true
+  }
+
+  /** True if `line` has nothing that the site does not know. */
+  private isLastLineOf(account: Account): boolean {
+    const { line, otherEndpoint, store } = this
+    if (account.lastLine === null || !isEqual(account.lastLine, line)) return false
+    if (!line.hasOtherEndpoint) return true
+    const index = store.accounts.indexOf(account)
+    setChecksum(otherEndpoint, index)
+    return isEqual(store.lastOtherEndpoints.peek(index), otherEndpoint)
   }
 
   private stamp(event: PresenceEvent, hasTransfer: boolean): void {
@@ -170,16 +219,21 @@ export class PresenceFeed {
   }
 
   private storeLastLine(account: Account): void {
-    const { accounts } = this.store
-    setChecksum(this.line, accounts.indexOf(account))
+    const { accounts, lastOtherEndpoints } = this.store
+    const index = accounts.indexOf(account)
+    if (this.line.hasOtherEndpoint) {
+      setChecksum(this.otherEndpoint, index)
+      copyRecord(this.otherEndpoint, lastOtherEndpoints.editAt(index))
+    }
+    setChecksum(this.line, index)
     accounts.edit(account).lastLine = this.line
   }
 }
 
-function decodeLine(line: PresenceLine): Presence {
+function decodeLine(line: PresenceLine, other: ViewOf<typeof OTHER_ENDPOINT>): Presence {
   const { event, unixSeconds: time } = line
   if (event === 'resync') return resyncAt(time)
-  const formatAddress = line.isIpv6 ? formatIPv6 : formatIPv4
+  const [formatAddress, formatOther] = line.isIpv6 ? [formatIPv6, formatIPv4] : [formatIPv4, formatIPv6]
   return {
     event,
     time,
@@ -190,6 +244,10 @@ function decodeLine(line: PresenceLine): Presence {
       peerId: Buffer.from(toBytes(line.peerId)).toString('hex'),
       address: line.isWebPeer ? '' : formatAddress(toBytes(line.address), 0),
       port: line.port,
+      ...(line.hasOtherEndpoint && {
+        otherAddress: formatOther(toBytes(other.address), 0),
+        otherPort: other.port,
+      }),
       leftBytes: line.leftBytes,
     },
   }

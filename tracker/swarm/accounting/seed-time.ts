@@ -12,12 +12,13 @@
 import { findCredential } from '../credentials/credentials.ts'
 import { type Account, MAX_PENDING_SEED_SECONDS, SESSION_KEY } from '../records/accounting.ts'
 import type { ReadonlyWords } from '../records/record.ts'
+import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import type { AccountPeers } from './account-peers.ts'
 import type { TransferFeed } from './feed.ts'
 import { v1InfoHashOf } from './hybrid-pairs.ts'
-import { type Credit, isActive, type Report, type Session } from './sessions.ts'
+import { type Credit, hasKeyAndTotalsOf, isActive, type Report, type Session } from './sessions.ts'
 
 /** A peer expires this many maximum intervals after its last announce. */
 export const PEER_LIFETIME_INTERVALS = 2
@@ -96,6 +97,12 @@ export class SeedTime {
  */
 export function continuesSeeding({ event, left }: Report): boolean {
   return left === 0 && event !== 'started'
+}
+
+/** True if a seeder's `started` is no restart. libtorrent sends one when its address changes. */
+export function seedsAfterMove(store: Store, seeding: Session | undefined, report: Report): boolean {
+  if (seeding === undefined || store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
+  return report.left === 0 && hasKeyAndTotalsOf(seeding, report)
 }
 
 export function isSeeding(session: Session): boolean {

@@ -103,6 +103,15 @@ export function isActive(session: Session): boolean {
   return !session.isStopped && !session.isSuperseded
 }
 
+/** True if a report has the session's key, or none like the session, and at least its totals. */
+export function hasKeyAndTotalsOf(session: Session, report: Report): boolean {
+  const keys = [
+    ...(session.ipv4Endpoint === 0 ? [] : [session.ipv4Key]),
+    ...(session.ipv6Endpoint === 0 ? [] : [session.ipv6Key]),
+  ]
+  return (keys.includes(report.key) || keys.includes(SHARED_KEY)) && isAtMost(session, report)
+}
+
 function isAtMost(a: ByteTotals, b: ByteTotals): boolean {
   return a.downloaded <= b.downloaded && a.uploaded <= b.uploaded
 }

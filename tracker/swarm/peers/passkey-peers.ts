@@ -2,25 +2,19 @@
 // most one peer per address family in a swarm, and its identity tag finds that peer.
 
 import type { AccountPeers } from '../accounting/account-peers.ts'
-import { Announce, identityTagForPasskey } from '../accounting/announce.ts'
+import type { Client } from '../accounting/accounts.ts'
+import { Announce, hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
 import type { Account } from '../records/accounting.ts'
 import { copyWords, type ReadonlyWords } from '../records/record.ts'
+import { PEER_DETAILS } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
-import {
-  addressWordCount,
-  CHANGE,
-  CHANGE_BODY,
-  loggedBodyOffset,
-  networkPortOf,
-  word0For,
-} from '../table/change.ts'
+import { addressWordCount, CHANGE, CHANGE_BODY, loggedBodyOffset, word0For } from '../table/change.ts'
+import type { PeerSetPool } from '../table/family.ts'
 import type { Store } from '../table/store.ts'
 import { findPeerByTag } from './dual-stack.ts'
+import { passkeyDetailOffset } from './passkey-detail.ts'
 import { UNCOUNTED_MARK_OFFSET } from './uncounted-seeders.ts'
 import { webPeerSetOffset } from './web-peers.ts'
-
-/** Length of an IPv6 /64 prefix in 16-bit elements. A host may change its address within that prefix. */
-const IPV6_PREFIX_UINT16S = 4
 
 /** `evictByTag` removes the IPv4 and IPv6 peers with an identity tag from a torrent. */
 export function accountPeersOf(
@@ -75,19 +69,36 @@ export function accountPeersOf(
       record[body + passkey] = account.passkey
       return new Announce(store, record, 0)
     },
-    matchEndpoint(account, { header, address, isIpv6 }) {
+    peerOf(account, v6) {
       const k = store.findTorrentOffset(account.infoHash, 0)
-      const found = k < 0 ? null : findPeerByTag(store, k, isIpv6, tagOf(account))
-      if (found === null) return 'none'
-      const { unitUint16s, uint16sPerUnit, uint16sPerKey } = store.peersOf(isIpv6)
-      const stored = found.peerSlot * uint16sPerUnit
-      const addressLength = uint16sPerKey - 1
-      let equal = 0
-      while (equal < addressLength && unitUint16s[stored + equal] === uint16At(address, equal)) equal++
-      if (equal === addressLength && unitUint16s[stored + equal] === networkPortOf(header)) return 'endpoint'
-      return equal >= Math.min(addressLength, IPV6_PREFIX_UINT16S) ? 'address' : 'none'
+      const unit = k < 0 ? undefined : findPeerByTag(store, k, v6, tagOf(account))?.peerSlot
+      if (unit === undefined) return null
+      const family = store.peersOf(v6)
+      const at = unit * family.wordsPerUnit
+      return {
+        address: family.unitInt32s.subarray(at, at + addressWordCount(v6)),
+        port: family.networkPortOf(unit),
+        ageBuckets: store.bucketsSince(family.timeBucketOf(unit)),
+      }
+    },
+    isEndpointTaken({ infoHash, address, port }) {
+      const k = store.findTorrentOffset(infoHash, 0)
+      const v6 = address.subarray(1).some((word) => word !== 0)
+      store.peersOf(v6).setLookupEndpoint(address, 0, port)
+      return k >= 0 && [false, true].some((seeder) => store.findPeer(k, v6, seeder) >= 0)
     },
   }
+}
+
+/** Returns the client of the peer `unit` in the torrent `k`, or null without a passkey or peer details. */
+export function clientOfPeer(store: Store, k: number, family: PeerSetPool, unit: number): Client | null {
+  if (!family.hasDetails) return null
+  const passkey = family.detailOf(unit, passkeyDetailOffset(false))
+  const peerIdHash = hashPeerId(family.peerDetailWords, unit * PEER_DETAILS.wordCount)
+  // The number may be the `key` of an anonymous client.
+  return family.identityTagOf(unit) === identityTagForPasskey(peerIdHash, passkey)
+    ? { passkey, infoHash: store.torrentAt(k).infoHash, peerIdHash }
+    : null
 }
 
 function tagOf({ peerIdHash, passkey }: Account): number {
@@ -99,10 +110,6 @@ function findWebPeer(store: Store, k: number, account: Account, seeder: boolean)
   const { peers6, extensionRecords } = store
   const e = account.isWebPeer ? store.extensionOffsetOf(k) : -1
   if (e < 0) return -1
-  peers6.lookupKeyWords.set([...account.webKeyStart, account.webKeyEnd])
+  peers6.lookupKeyWords.set([...account.address, account.port])
   return peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
-}
-
-function uint16At(words: Int32Array, index: number): number {
-  return (words[index >> 1]! >>> (16 * (index & 1))) & 0xffff
 }

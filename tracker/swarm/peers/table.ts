@@ -15,6 +15,7 @@ import { INFO_HASH_WORDS, PEER_DETAILS, TORRENT } from '../records/torrent.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
+import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import { TIME_BUCKET_MS, UNITS_PER_PAGE } from '../table/layout.ts'
 import * as peerSet from '../table/peer-set.ts'
@@ -35,7 +36,7 @@ import {
 import { makeRoom, peerPagesFor, TABLE_PARTS } from './hidden-swarms.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
-import { accountPeersOf } from './passkey-peers.ts'
+import { accountPeersOf, clientOfPeer } from './passkey-peers.ts'
 import { isAddressShared } from './shared-address.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
@@ -214,7 +215,8 @@ export class TableWriter {
     const here = unit >= 0
     const old = here ? unit : family.findByLookupKey(set, other)
     const oldTag = old >= 0 ? family.identityTagOf(old) : 0
-    let known = old >= 0
+    // What another passkey's client has announced from this endpoint says nothing about this one.
+    let known = old >= 0 && (oldTag === tag || !this.displacePeer(k, family, old, words, at))
     let wasSeeder = known && here === seeder
     let wasCounted = wasSeeder && !isUncountedSeeder(family, old)
     const isCompletedEvent = (words[at]! & COMPLETED_EVENT_FLAG) !== 0
@@ -226,7 +228,7 @@ export class TableWriter {
       }
       return true
     }
-    if (known) unregisterIdentityTag(this.store, k, v6, oldTag, wasSeeder, family.hashStoredKey(old))
+    if (old >= 0) unregisterIdentityTag(s, k, v6, oldTag, here === seeder, family.hashStoredKey(old))
     if (tag !== 0 && oldTag !== tag) {
       const sameTag = findPeerByTag(s, k, v6, tag)
       if (sameTag !== null && !isOldEndpointOfClient(family, sameTag.peerSlot, words, at)) {
@@ -266,6 +268,13 @@ export class TableWriter {
     if (!known) this.store.incrementCounter('joins')
     if (s.isMarkedEmpty(k)) s.editTorrent(k).isEmpty = false
     return true
+  }
+
+  /** Call before the record at words[at] overwrites the peer `unit`. True if that peer's client stays. */
+  private displacePeer(k: number, family: PeerSetPool, unit: number, words: Int32Array, at: number): boolean {
+    if (this.store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
+    const client = clientOfPeer(this.store, k, family, unit)
+    return client !== null && this.accounting.displace(client, words, at)
   }
 
   /** True if the client with this tag is a seeder in one address family, with no completion left to count. */
@@ -345,12 +354,28 @@ export class TableWriter {
     let known = false
     for (const seeder of [true, false]) {
       const unit = s.findPeer(k, v6, seeder)
-      if (unit < 0) continue
+      if (unit < 0 || this.isPeerOfOtherClient(k, family, unit, words, at)) continue
       known = true
       this.removeLeavingPeer(k, v6, seeder, unit)
     }
     if (!known) this.stopAtOldEndpoint(k, family, words, at, body)
     this.dropTorrentIfUnused(k)
+  }
+
+  /** True if the peer `unit` has a passkey, and only shares its endpoint with the record at words[at]. */
+  private isPeerOfOtherClient(
+    k: number,
+    family: PeerSetPool,
+    unit: number,
+    words: Int32Array,
+    at: number,
+  ): boolean {
+    if (this.store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
+    if (family.hasDetails && clientOfPeer(this.store, k, family, unit) === null) return false
+    if (this.isIdentifiedByPasskey(words[at]!))
+      return family.identityTagOf(unit) !== identityTagOfRecord(words, at, loggedBodyOffset(words, at))
+    const details = change.loggedDetailsOffset(words, at)
+    return details >= 0 && !hasPeerId(family, unit, words, details)
   }
 
   private removeWebPeer(k: number, e: number, words: Int32Array, at: number): void {

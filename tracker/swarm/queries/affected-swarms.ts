@@ -149,11 +149,11 @@ class StoredPeer {
   *loadAccounts(): Generator<void> {
     const { accounts } = this.store
     for (let first = 0; first < accounts.state.highWater; first += READS_PER_STEP) {
-      for (const { isWebPeer, webKeyStart, peerIdHash, passkey } of accounts.recordsInUse(
+      for (const { isWebPeer, address, peerIdHash, passkey } of accounts.recordsInUse(
         first,
         first + READS_PER_STEP,
       ))
-        this.accountKeys.add(isWebPeer ? webKeyStart[3]! : identityTagForPasskey(peerIdHash, passkey))
+        this.accountKeys.add(isWebPeer ? address[3]! : identityTagForPasskey(peerIdHash, passkey))
       yield
     }
   }

@@ -89,6 +89,8 @@ export class Announcer {
    * Set by `buildResponse`: true if the client is in the swarm, false if the state machine did not store it.
    */
   isClientInSwarm = false
+  /** The same, but false if the client has a passkey, and the peer at its endpoint is another client. */
+  hasOwnPeer = false
   /**
    * The encoded peer refresh to queue for the replica thread. Valid after `announce` has returned
    * 'refresh'.
@@ -197,13 +199,14 @@ export class Announcer {
       const k = s.findTorrentOffset(words, at + CHANGE_INFO_HASH_OFFSET, this.likelyTorrentOffset)
       if (k < 0) {
         this.clearResult()
-        this.isClientInSwarm = false
+        this.isClientInSwarm = this.hasOwnPeer = false
         if ((before & 1) === 0 && s.indexSeqlockValue === before) return true
         continue
       }
       if (!this.beginSeqlockRead(k)) continue
       this.locateClientInSwarm(k, words, at)
       this.isClientInSwarm = this.clientPeerSlot >= 0
+      this.hasOwnPeer = this.isClientInSwarm && !this.isPeerOfOtherClient(words, at)
       this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
       if (this.validateSeqlockRead(k)) return true
     }
@@ -334,15 +337,20 @@ export class Announcer {
       (tag === 0 || !hasPeerId(family, this.clientPeerSlot, words, at + CHANGE_PEER_DETAILS_OFFSET))
     )
       return 'needs commit'
-    // Without peer IDs, a client could refresh its predecessor at this endpoint, which would earn seed time.
-    const mustMatchTag = (words[at]! & HAS_PASSKEY_FLAG) !== 0 && !family.hasDetails
-    if (mustMatchTag && tag !== identityTagOfRecord(words, at, at + CHANGE_INFO_HASH_OFFSET))
-      return 'needs commit'
+    // A client must not refresh another one at this endpoint, which would earn that one's seed time.
+    if (this.isPeerOfOtherClient(words, at)) return 'needs commit'
     const ageMs = s.bucketsSince(family.timeBucketOf(this.clientPeerSlot)) * TIME_BUCKET_MS
     if (ageMs > MAX_INTERVALS_FOR_REFRESH * 1000 * s.control.intervalMaxSeconds) return 'needs commit'
     if (ageMs !== 0) this.encodedPeerRefresh = encodePeerRefresh(family, this.clientPeerSlot)
     this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
     return ageMs === 0 ? 'no update' : 'refresh'
+  }
+
+  /** True if the client has a passkey, and the peer at `clientPeerSlot` only shares its address and port. */
+  private isPeerOfOtherClient(words: Int32Array, at: number): boolean {
+    if ((words[at]! & HAS_PASSKEY_FLAG) === 0 || change.isWebPeer(words[at]!)) return false
+    const tag = this.store.peersOf(hasIpv6(words[at]!)).identityTagOf(this.clientPeerSlot)
+    return tag !== identityTagOfRecord(words, at, at + CHANGE_INFO_HASH_OFFSET)
   }
 
   /** Writes the counts and the peers of one or both address families. */

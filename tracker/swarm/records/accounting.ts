@@ -22,6 +22,8 @@ export const PRESENCE_LINE = defineRecord({
   isInV2Swarm: flag,
   isIpv6: flag,
   isWebPeer: flag,
+  /** The client is dual-stack, and an OTHER_ENDPOINT belongs to the line. */
+  hasOtherEndpoint: flag,
   /** The sequence number of the next transfer, which orders the lines of both feeds. */
   nextTransfer: float64,
   leftBytes: float64,
@@ -35,6 +37,9 @@ export const PRESENCE_LINE = defineRecord({
   name: credentialName,
 })
 export type PresenceLine = ViewOf<typeof PRESENCE_LINE>
+
+/** A client's address and port in the other address family than that of its presence line. */
+export const OTHER_ENDPOINT = defineRecord({ checksum: int32, address: words(4), port: bits(16) })
 
 export const ACCOUNT_KEY = defineRecord({
   passkey: int32,
@@ -58,9 +63,11 @@ export const ACCOUNT = defineRecord({
   /** The passkey's `resetCount` at that time. */
   resetCount: bits(8),
   isWebPeer: flag,
-  /** Finds a browser in its swarm: the last 18 bytes of its peer_id. */
-  webKeyStart: words(4),
-  webKeyEnd: bits(16),
+  /** Another client has taken over its peer since that commit, because both have one address and port. */
+  isDisplaced: flag,
+  /** The endpoint of that commit, in network byte order. A browser's is the last 18 bytes of its peer_id. */
+  address: words(4),
+  port: bits(16),
   /** A later time bucket in the client's peer is that of a refresh which its session does not know yet. */
   notedBucket: bits(16),
   /** What the site was last told, while presence is on. */
@@ -75,20 +82,22 @@ export const EXPORTED_ACCOUNT = defineRecord({
   passkey: int32,
   infoHash,
   peerIdHash: int32,
-  webKeyStart: words(4),
+  address: words(4),
   totalsHash: int32,
   unusedBits: bits(17),
   isWebPeer: flag,
   resetCount: bits(8),
   /** The number of time buckets since `notedBucket`. A restore ignores it, and 0.8.0 wrote another value. */
   notedAge: int32,
-  webKeyEnd: int32,
+  port: bits(16),
+  isDisplaced: flag,
 })
 
 export const SESSION_KEY = defineRecord({
   passkey: int32,
   /** The v1 info_hash for a registered hybrid torrent. */
   infoHash,
+  /** 0 in a record that is no client's session, but notes a replacement (accounting/ledger.ts). */
   peerIdHash: int32,
 })
 

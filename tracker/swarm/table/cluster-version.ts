@@ -6,7 +6,13 @@
 
 /** The lowest and the highest cluster version that this release supports. */
 export const MIN_CLUSTER_VERSION = 10
-export const MAX_CLUSTER_VERSION = 10
+export const MAX_CLUSTER_VERSION = 11
+
+/**
+ * From this version on, a passkey's client keeps its place and its seed time if it shares an endpoint or
+ * moves, its restart may replace a client at another address, and presence has both of its addresses.
+ */
+export const ROAMING_CLIENTS_VERSION = 11
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

@@ -33,12 +33,11 @@ export class RecordRing<F extends ChecksummedFields> extends RecordArray<F> impl
     return Math.max(this.length - this.capacity, this.state.oldestAtGrowth)
   }
 
-  /** Sets the checksum of a record, and appends a copy. */
-  append(record: EditableView<F>): void {
-    const { length } = this
-    setChecksum(record, length)
-    copyRecord(record, this.editAt(length % this.capacity))
-    this.state.length = length + 1
+  /** Sets the checksum of a record, and appends a copy. Sequence numbers that it skips are not readable. */
+  append(record: EditableView<F>, sequence = this.length): void {
+    setChecksum(record, sequence)
+    copyRecord(record, this.editAt(sequence % this.capacity))
+    this.state.length = sequence + 1
   }
 
   /** Copies a record to `into`. Returns false if the ring does not have it, or is overwriting it. */

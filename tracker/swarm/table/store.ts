@@ -10,6 +10,7 @@ import {
   ACCOUNT_KEY,
   HYBRID_KEY,
   HYBRID_PAIR,
+  OTHER_ENDPOINT,
   PRESENCE_LINE,
   SESSION,
   SESSION_COUNT,
@@ -135,6 +136,9 @@ export class Store {
   readonly transfers
   readonly presenceLines
   readonly hybridPairs
+  /** For dual-stack clients, the rest of each account's last line, and of each of the `presenceLines`. */
+  readonly lastOtherEndpoints
+  readonly otherEndpoints
   /** The index of `accessRecords` (access.ts). Each replica builds its own. */
   declare readonly accessIndex: Int32Array<SharedArrayBuffer>
   /** The indexes of `credentials` (credentials/credential-index.ts). Each replica builds its own. */
@@ -224,6 +228,13 @@ export class Store {
     this.transfers = new RecordRing(memory, 'transfers', TRANSFER, (limits) => limits.feedLines)
     this.presenceLines = new RecordRing(memory, 'presenceLines', PRESENCE_LINE, (limits) => limits.feedLines)
     this.hybridPairs = new HashTable(memory, 'hybridPairs', HYBRID_PAIR, HYBRID_KEY, maxHybridPairs)
+    this.lastOtherEndpoints = new RecordArray(memory, 'lastOtherEndpoints', OTHER_ENDPOINT, maxAccounts)
+    this.otherEndpoints = new RecordRing(
+      memory,
+      'otherEndpoints',
+      OTHER_ENDPOINT,
+      (limits) => limits.feedLines,
+    )
 
     this.accessIndex = memory.claimLocalWords('accessIndex', (limits) => 2 * limits.access)
     this.credentialIndex = memory.claimLocalWords('credentialIndex', () => 2 * layout.CREDENTIAL_INDEX_WORDS)
@@ -566,8 +577,15 @@ export class Store {
 
   /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
   get bytesInUse(): number {
-    const { credentials, accounts, sessions, transfers, presenceLines, hybridPairs } = this
-    const tables = [credentials, accounts, accounts.apart!, sessions, transfers, presenceLines, hybridPairs]
+    const presence = [this.accounts.apart!, this.presenceLines, this.lastOtherEndpoints, this.otherEndpoints]
+    const tables = [
+      this.credentials,
+      this.accounts,
+      this.sessions,
+      this.transfers,
+      this.hybridPairs,
+      ...presence,
+    ]
     return tables.reduce((sum, { region }) => sum + region.usedWords.byteLength, this.swarmBytesInUse)
   }
 

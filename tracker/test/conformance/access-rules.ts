@@ -245,11 +245,11 @@ export const ACCESS_RULES: readonly Rule[] = [
         await cell.join({ passkey }),
         await cell.connect({ passkey }),
       ]
-      for (let i = 0; i < 2; i++) await third.fails('unauthorized', {}, /too many peers/)
+      for (let i = 0; i < 2; i++) await third.fails('unauthorized', { event: '' }, /too many peers/)
       await second.succeeds('committed', { event: 'started' })
       await first.succeeds('committed', { event: 'stopped' })
       await third.succeeds('committed', { event: 'started' })
-      await first.fails('unauthorized', {}, /too many peers/)
+      await first.fails('unauthorized', { event: '' }, /too many peers/)
       await cell.assertPeerCount(2)
     },
   },

@@ -85,7 +85,7 @@ export const SITE_RULES: readonly Rule[] = [
       await (await cell.join({ passkey })).succeeds('committed', { uploaded: 100 })
       await cell.join({ passkey })
       const third = await cell.connect({ passkey })
-      await third.fails('unauthorized', {}, /too many peers/)
+      await third.fails('unauthorized', { event: '' }, /too many peers/)
       await third.succeeds('committed', { event: 'stopped' })
       await importUser(cell, { maxPeers: 1 })
       if (
@@ -95,6 +95,39 @@ export const SITE_RULES: readonly Rule[] = [
       await importUser(cell, { maxPeers: 0 })
       await third.succeeds('committed', { event: 'started' })
       await assertUploaded(cell, 100)
+    },
+  },
+  {
+    name: 'lets a `started` at the peer limit replace a client at another address, three times per hour',
+    settings: REQUIRED,
+    async check(cell) {
+      const passkey = await importUser(cell, { maxPeers: 1 })
+      let holder = await cell.join({ passkey })
+      const isBrowser = cell.differs(cell.name === 'WebSocket', 'A connected browser is never replaced.')
+      for (let i = 0; i < 3 && !isBrowser; i++) {
+        const replaced = holder
+        holder = await cell.join({ passkey })
+        await replaced.fails('unauthorized', { event: '' }, /too many peers/)
+      }
+      await (await cell.connect({ passkey })).fails('unauthorized', {}, /too many peers/)
+      await cell.assertPeerCount(1)
+    },
+  },
+  {
+    name: 'enforces the peer limit of each user at a shared address and port',
+    settings: REQUIRED,
+    async check(cell) {
+      if (cell.differs(cell.name === 'WebSocket', NO_ENDPOINT)) return
+      const passkey = await importUser(cell, { maxPeers: 1 })
+      const proxy = { address: '8.8.8.8', port: 1 }
+      const first = await cell.join({ passkey, ...proxy })
+      const other = await cell.join({ passkey: await importUser(cell, {}, 'b'), ...proxy })
+      await (await cell.connect({ passkey })).fails('unauthorized', { event: '' }, /too many peers/)
+      await cell.join({ passkey, ...proxy })
+      await other.succeeds('committed')
+      await first.fails('unauthorized', { event: '' }, /too many peers/)
+      await first.succeeds('committed', { event: 'stopped' })
+      await cell.assertPeerCount(1)
     },
   },
   {

@@ -5151,6 +5151,18 @@ export declare type Session = Message<"skep.cluster.v1.Session"> & {
    * @generated from field: uint64 left_bytes = 5;
    */
   leftBytes: bigint;
+
+  /**
+   * The address and port at which a dual-stack client is listed in the other address family.
+   *
+   * @generated from field: string other_address = 6;
+   */
+  otherAddress: string;
+
+  /**
+   * @generated from field: uint32 other_port = 7;
+   */
+  otherPort: number;
 };
 
 /**
@@ -5189,6 +5201,18 @@ export declare type SessionJson = {
    * @generated from field: uint64 left_bytes = 5;
    */
   leftBytes?: string;
+
+  /**
+   * The address and port at which a dual-stack client is listed in the other address family.
+   *
+   * @generated from field: string other_address = 6;
+   */
+  otherAddress?: string;
+
+  /**
+   * @generated from field: uint32 other_port = 7;
+   */
+  otherPort?: number;
 };
 
 /**
