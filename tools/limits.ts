@@ -14,7 +14,7 @@ const CAPACITIES: Readonly<Record<string, (limits: TableLimits) => number>> = {
   'IPv4 peers': ({ pages4 }) => pages4 * layout.UNITS_PER_PAGE,
   'IPv6 and WebTorrent peers': ({ pages6 }) => pages6 * layout.UNITS_PER_PAGE,
   'Allow and deny list entries together': ({ access }) => access,
-  'Accounted peers, and sessions': layout.maxAccounts,
+  'Sessions, and runs': layout.maxSessions,
   'Transfer feed lines': (limits) => limits.feedLines,
   'Hybrid torrents': layout.maxHybridPairs,
 }

@@ -20,7 +20,7 @@ import type { Store } from '../swarm/table/store.ts'
 import { encodeBackup, writeBackup } from './backup-file.ts'
 import { loadBackupFile } from './restore.ts'
 
-/** The smallest table holds 1,024 torrents, 4,096 IPv4 peers and 2,048 sessions. */
+/** The smallest table holds 1,024 torrents, 4,096 IPv4 peers and 2,048 runs. */
 const SMALLEST_TABLE_BYTES = 1
 
 /** Returns a site where `ada` has completed torrent 1 after 100 MB, and torrent 2 has further peers. */
@@ -68,7 +68,7 @@ test('a backup with too many peers is restored without them, and keeps everythin
   const { site, warnings } = await restore(t, backupOf(source.store, true), SMALLEST_TABLE_BYTES)
   const { store } = site
   assert.match(warnings, /so its 5,002 peers were left out/)
-  assert.doesNotMatch(warnings, /session/)
+  assert.doesNotMatch(warnings, /runs were/)
   assert.deepEqual([store.peerCount, store.torrentCount], [0, 2])
   assert.deepEqual(store.settings, source.store.settings)
   assert.deepEqual(accessListStatus(store, DENY_LIST), accessListStatus(source.store, DENY_LIST))
@@ -83,13 +83,13 @@ test('a backup with too many peers is restored without them, and keeps everythin
   assert.deepEqual(site.totalsOf(), { down: 100, up: 30, peers: 1 })
 })
 
-test('sessions that do not fit are left out too, and their bytes do not count twice', async (t) => {
+test('runs that do not fit are left out too, and their bytes do not count twice', async (t) => {
   const { site, warnings } = await restore(
     t,
     backupOf(siteWith(2500, 'ada').store, true),
     SMALLEST_TABLE_BYTES,
   )
-  assert.match(warnings, /2,501 peers were left out.*\n.*2,501 sessions were left out/)
+  assert.match(warnings, /2,501 peers were left out.*\n.*2,501 runs were left out/)
   // A late `started` would make the totals of an unknown client count from zero.
   site.announce({ left: 0 }, { down: 100, up: 30 }, { event: 'started' }, { down: 100, up: 30 })
   assert.deepEqual(site.totalsOf(), { down: 100, up: 0, peers: 1 })

@@ -24,13 +24,13 @@ import type { ReplicaOptions } from './messages.ts'
 
 /** A merged backup may need more capacity than its header says. It is doubled up to this factor. */
 const MAX_CAPACITY_FACTOR = 64
-/** A table of this size has the most torrents, peers and sessions that any table can have. */
+/** A table of this size has the most torrents, peers and runs that any table can have. */
 const LARGEST_TABLE_BYTES = 64 * 2 ** 30
 /**
- * What each attempt at a restore leaves out. Sessions go last, because some traffic is lost with them. They
- * go all together: if a client kept only an older session, its totals would count from there again.
+ * What each attempt at a restore leaves out. Runs go last, because some traffic is lost with them. They
+ * go all together: if a client kept only an older run, its totals would count from there again.
  */
-const OMISSIONS: readonly (readonly RenewablePart[])[] = [[], ['peers'], ['peers', 'sessions']]
+const OMISSIONS: readonly (readonly RenewablePart[])[] = [[], ['peers'], ['peers', 'runs']]
 
 /** The table that was built from a backup, and the log index of that backup. */
 export type LoadedBackup = NewCluster & { readonly index: number }
@@ -79,9 +79,9 @@ export async function loadBackupFile(
         warn(
           `${memoryOptionOf(bytes)} is too small for the whole backup, so its ${formatCount(header.peers, 'peer')} were left out; they return with their next announce, so add shards or raise --memory to make room`,
         )
-      if (omitted.includes('sessions'))
+      if (omitted.includes('runs'))
         warn(
-          `the backup's ${formatCount(await countSessions(path), 'session')} were left out too; passkeys keep their totals, but a running client's traffic between the backup and its next announce is not credited`,
+          `the backup's ${formatCount(await countRuns(path), 'run')} were left out too; passkeys keep their totals, but a running client's traffic between the backup and its next announce is not credited`,
         )
       if (lostPeers > 0)
         warn(
@@ -92,7 +92,7 @@ export async function loadBackupFile(
           'the backup has no credentials, so all passkeys, client keys and tokens of the old cluster become invalid; to keep them, restore a backup from skep ctl snapshot save --with-credentials',
         )
       // Clients have announced since the backup, and a consumer of the old feed may have those bytes. This
-      // also records that sessions are lost, which covers the omitted ones.
+      // also records that runs are lost, which covers the omitted ones.
       cluster.table.accounting.ledger.recordRollback()
       beginAllowListGrace(cluster.table.store)
       return { ...cluster, index: header.index }
@@ -159,9 +159,9 @@ function memoryOptionOf(bytes: number): string {
   return `--memory ${Math.floor(bytes / 2 ** 20)}MiB`
 }
 
-async function countSessions(path: string): Promise<number> {
+async function countRuns(path: string): Promise<number> {
   let count = 0
   for await (const { kind, words } of (await openBackupFile(path)).chunks)
-    if (kind === 'sessions') count += words.length / RECORD_WORDS.sessions
+    if (kind === 'runs') count += words.length / RECORD_WORDS.runs
   return count
 }

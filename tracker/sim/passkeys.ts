@@ -154,7 +154,7 @@ export class PasskeyAccountModel {
     return this.peersByClientKey.has(clientKey)
   }
 
-  /** Applies a report. Each simulated session has its own peer ID, so its highest totals are its bytes. */
+  /** Applies a report. Each simulated run has its own peer ID, so its highest totals are its bytes. */
   applyReportedTotals(report: ReportedTotals, leave: boolean, isInSwarm: () => boolean): void {
     if (leave) this.peersByClientKey.delete(report.clientKey)
     else this.peersByClientKey.set(report.clientKey, isInSwarm)

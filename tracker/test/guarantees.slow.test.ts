@@ -69,21 +69,21 @@ const GUARANTEES = {
     let isRunning = true
     // A join that is applied again after its leave would stay listed.
     const joinAndLeave = async (first: number): Promise<number> => {
-      for (let sessions = 1; ; sessions++) {
-        const client = { infoHash, passkey, port: first + sessions }
+      for (let runs = 1; ; runs++) {
+        const client = { infoHash, passkey, port: first + runs }
         await d.announce({ ...client, event: 'started' })
         await d.announce({ ...client, event: 'stopped', uploaded: 1 })
-        if (!isRunning) return sessions
+        if (!isRunning) return runs
       }
     }
     const clients = Promise.all([10_000, 20_000, 30_000].map(joinAndLeave))
     for (const replica of d.lastShard.all) await d.lastShard.transferLeadershipTo(replica)
     isRunning = false
-    const sessions = (await clients).reduce((sum, count) => sum + count)
+    const runs = (await clients).reduce((sum, count) => sum + count)
     const leader = await d.lastShard.waitForLeader()
     assert.deepEqual(portsIn(await d.announce({ infoHash, port: 1 }, leader)), [])
-    await until('each session is credited once', WAIT_MS, async () => {
-      return JSON.parse(await d.succeeds('passkeys show ada --json')).uploadedBytes === sessions
+    await until('each run is credited once', WAIT_MS, async () => {
+      return JSON.parse(await d.succeeds('passkeys show ada --json')).uploadedBytes === runs
     })
   },
 

@@ -16,8 +16,8 @@ import {
 /** What the swarm table knows about a stored peer. */
 type PeerFacts = {
   hasPrivateAddress: boolean
-  /** Valid only for a setting with `readsAccounts`. */
-  hasAccount: boolean
+  /** Valid only for a setting with `readsSessions`. */
+  hasSession: boolean
   /** True if the peer_id starts with one of `prefixes`, or null if the table stores no peer details. */
   hasIdPrefix(prefixes: string[]): boolean | null
 }
@@ -44,8 +44,8 @@ export type Setting = SettingType & {
   needsPeerDetails?: true
   /** Returns whom a value rejects, for the preview of a change. Null if it rejects no stored peer. */
   rejects: null | ((value: never) => PeerRule)
-  /** True if `rejects` reads `hasAccount`, for which the preview must first load all accounts. */
-  readsAccounts?: true
+  /** True if `rejects` reads `hasSession`, for which the preview must first load all sessions. */
+  readsSessions?: true
   /** True if a change may reject browsers by something that the table does not have. */
   mayRejectBrowsers?: (before: never, after: never) => boolean
 }
@@ -104,8 +104,8 @@ export const SETTINGS = {
       'Personal announce URLs: off ignores passkeys, optional records the usage of clients that have one, and required rejects all other clients.',
     isOption: true,
     form: 'passkeys',
-    rejects: (mode: string) => (peer) => mode === 'required' && !peer.hasAccount,
-    readsAccounts: true,
+    rejects: (mode: string) => (peer) => mode === 'required' && !peer.hasSession,
+    readsSessions: true,
   },
   presence: {
     ...SWITCH,

@@ -9,8 +9,8 @@ import { type Presence, PresenceFeed, resyncAt } from '../../swarm/accounting/pr
 import type { Store } from '../../swarm/table/store.ts'
 import { cursorFormatterOf, parseCursor, readOwnTransfers } from './accounting.ts'
 
-/** Maximum number of accounts that one page of sessions checks. */
-const MAX_ACCOUNTS_PER_PAGE = 262_144
+/** Maximum number of records that one page of sessions checks. */
+const MAX_RECORDS_PER_PAGE = 262_144
 
 /** Like `readOwnTransfers`, with presence. A `resync` line replaces presence lines that are missing. */
 export function readOwnLines(store: Store, cursor: string, limit: number): FeedPage {
@@ -49,7 +49,7 @@ export function readOwnLines(store: Store, cursor: string, limit: number): FeedP
 }
 
 /**
- * Lists up to `limit` live sessions from account number `first` on. They are at least as new as `cursor`,
+ * Lists up to `limit` live sessions from the index `first` on. They are at least as new as `cursor`,
  * which defaults to the end of the feed. Throws a `ConnectError`.
  */
 export function listOwnSessions(store: Store, cursor: string, first: number, limit: number): SessionPage {
@@ -72,13 +72,13 @@ export function listOwnSessions(store: Store, cursor: string, first: number, lim
       Code.FailedPrecondition,
     )
   const sessions: FeedLine[] = []
-  const end = Math.min(store.accounts.state.highWater, first + MAX_ACCOUNTS_PER_PAGE)
-  let account = first
-  for (; account < end && sessions.length < limit; account++) {
-    const presence = feed.readLastLine(account)
+  const end = Math.min(store.sessions.state.highWater, first + MAX_RECORDS_PER_PAGE)
+  let index = first
+  for (; index < end && sessions.length < limit; index++) {
+    const presence = feed.readLastLine(index)
     if (presence !== null) sessions.push({ ...lineOf(presence), cursor: '' })
   }
-  const next = account < store.accounts.state.highWater ? account : null
+  const next = index < store.sessions.state.highWater ? index : null
   assertCurrent()
   return { startCursor, sessions, next }
 }

@@ -7,7 +7,7 @@ import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { encodeName } from '../../swarm/credentials/credentials.ts'
 import { CREDENTIAL } from '../../swarm/records/credential.ts'
 import { toBytes } from '../../swarm/records/record.ts'
-import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
+import { SESSIONS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { createRestoreFunction } from './restore.ts'
 
 /**
@@ -21,7 +21,7 @@ async function restore(name: string, freeBytes: bigint) {
   wordsOf('credentials').set(encodeName(name), CREDENTIAL.offsets.name)
   const requests = [
     { chunk: toBytes(wordsOf('swarms')), credentials: toBytes(wordsOf('credentials')) },
-    { chunk: toBytes(Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...wordsOf('accounts'))) },
+    { chunk: toBytes(Int32Array.of(SESSIONS_CHUNK_MARKER, ...wordsOf('sessions'))) },
     { chunk: new Uint8Array(), chunkCount: 2 },
   ].map((request) => ({ replaceClusterId: '', ...request }))
   const propose = async (entry: Uint8Array) => {

@@ -12,15 +12,15 @@ import { openBackup } from '../../replica-thread/backup-file.ts'
 import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import * as credentials from '../../swarm/credentials/credentials.ts'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
-import { EXPORTED_ACCOUNT } from '../../swarm/records/accounting.ts'
+import { EXPORTED_SESSION } from '../../swarm/records/accounting.ts'
 import { CREDENTIAL } from '../../swarm/records/credential.ts'
 import { toWords, wordsOf } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { restoreDifference } from '../../swarm/snapshot/difference.ts'
 import {
-  ACCOUNTS_CHUNK_MARKER,
-  isAccountsChunk,
+  isSessionsChunk,
   RestoreChunkValidator,
+  SESSIONS_CHUNK_MARKER,
 } from '../../swarm/snapshot/restore-chunks.ts'
 import { RestoreTrial } from '../../swarm/snapshot/trial.ts'
 import type { Store } from '../../swarm/table/store.ts'
@@ -124,7 +124,7 @@ class RestoreOperation {
       const outcome = first.dryRun
         ? ''
         : await this.proposeWithRetry(
-            restoreChunkEntry(this.restoreId, number, this.withoutForeignAccounts(words)),
+            restoreChunkEntry(this.restoreId, number, this.withoutForeignSessions(words)),
             () => false,
           )
       if (outcome !== '') return { kind: 'refused', reason: `nothing was replaced: ${outcome}` }
@@ -140,12 +140,12 @@ class RestoreOperation {
     }
   }
 
-  private withoutForeignAccounts(chunk: Int32Array): Int32Array {
-    if (!isAccountsChunk(chunk)) return chunk
-    const own = EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)).filter(
+  private withoutForeignSessions(chunk: Int32Array): Int32Array {
+    if (!isSessionsChunk(chunk)) return chunk
+    const own = EXPORTED_SESSION.decodeAll(chunk.subarray(1)).filter(
       ({ passkey }) => !this.foreignPasskeys.has(passkey >>> 0),
     )
-    return Int32Array.from([ACCOUNTS_CHUNK_MARKER, ...own.flatMap((account) => [...wordsOf(account)])])
+    return Int32Array.from([SESSIONS_CHUNK_MARKER, ...own.flatMap((session) => [...wordsOf(session)])])
   }
 
   /** Returns why the restore cannot start, or null if it can. */

@@ -206,7 +206,7 @@ test('lines and sessions survive a growth during a snapshot, and a loading repli
   assert.deepEqual([observe(copy), tableChecksum(copy.store)], [before, checksum])
 })
 
-test('the feed grows beyond the accounts, to an hour of 550 lines per second at 3 GiB', () => {
+test('the feed grows beyond the sessions, to an hour of 550 lines per second at 3 GiB', () => {
   const site = new Site(bootstrappedStore(tableLimitsForMemory(2 ** 31, true), 3072))
   site.announce({}, STARTED, { up: 1 })
   site.applier.apply(entries.growthEntry({ memoryMiB: 3072, atMs: 0 }))

@@ -7,7 +7,7 @@
 // Only front ends check a passkey's expiry. It needs the local clock, and cluster time is not a calendar.
 
 import { randomFillSync } from 'node:crypto'
-import { AccountFinder } from '../../swarm/accounting/account-finder.ts'
+import { SessionFinder } from '../../swarm/accounting/session-finder.ts'
 import {
   CredentialLookup,
   readSigningKeys,
@@ -50,7 +50,7 @@ export class Authenticator {
   lastAdmittedCredentialId = 0
   private readonly store: Store
   private readonly credentialLookup: CredentialLookup
-  private readonly accounts: AccountFinder
+  private readonly sessions: SessionFinder
   private readonly signatureVerifier: SignatureVerifier
   /**
    * Cache of the expected MAC of each passkey by table slot, which grows as needed. The first entry holds
@@ -66,7 +66,7 @@ export class Authenticator {
     this.store = store
     this.unixTimeMs = now
     this.credentialLookup = new CredentialLookup(store)
-    this.accounts = new AccountFinder(store)
+    this.sessions = new SessionFinder(store)
     this.signatureVerifier = new SignatureVerifier(store, this.credentialLookup)
     this.refreshClock()
   }
@@ -237,7 +237,7 @@ export class Authenticator {
     const { maxPeers } = credentialLookup.record
     if (maxPeers === 0 || hasPortZero(word0)) return 'accepted'
     // A full table also keeps a peer out of the swarm.
-    return this.accounts.isPeerLimitTaken(words, at + CHANGE_INFO_HASH_OFFSET, maxPeers)
+    return this.sessions.isPeerLimitTaken(words, at + CHANGE_INFO_HASH_OFFSET, maxPeers)
       ? 'peer limit'
       : 'accepted'
   }

@@ -28,7 +28,7 @@ import { loadBackupFile, writeRestoredLog } from '../../replica-thread/restore.t
 import type { BackupHeader } from '../../swarm/backup/records.ts'
 import { toBytes } from '../../swarm/records/record.ts'
 import { MAX_PREVIEW_EXAMPLES } from '../../swarm/snapshot/difference.ts'
-import { ACCOUNTS_CHUNK_MARKER, MAX_CHUNK_WORDS } from '../../swarm/snapshot/restore-chunks.ts'
+import { MAX_CHUNK_WORDS, SESSIONS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import {
   atShard,
   findShardLeaders,
@@ -148,10 +148,10 @@ async function* restoreRequestsOf(file: string, options: object) {
   }
   for await (const { kind, words } of chunks) {
     if (kind === 'swarms') yield requestOf(words)
-    if (kind === 'credentials') yield requestOf(Int32Array.of(ACCOUNTS_CHUNK_MARKER), toBytes(words))
-    // A full chunk of accounts has no room for the marker.
-    for (let at = 0; kind === 'accounts' && at < words.length; at += MAX_CHUNK_WORDS / 2)
-      yield requestOf(Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...words.subarray(at, at + MAX_CHUNK_WORDS / 2)))
+    if (kind === 'credentials') yield requestOf(Int32Array.of(SESSIONS_CHUNK_MARKER), toBytes(words))
+    // A full chunk of sessions has no room for the marker.
+    for (let at = 0; kind === 'sessions' && at < words.length; at += MAX_CHUNK_WORDS / 2)
+      yield requestOf(Int32Array.of(SESSIONS_CHUNK_MARKER, ...words.subarray(at, at + MAX_CHUNK_WORDS / 2)))
   }
   yield { ...fields, chunkCount }
 }

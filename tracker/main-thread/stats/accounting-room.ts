@@ -2,18 +2,18 @@
 // fill, so the largest passkey is refused first, and the fill of the tables alone does not show when.
 
 import { hasRoomForPasskey, usableCapacityOf } from '../../swarm/accounting/capacity.ts'
-import { sessionCountOf } from '../../swarm/accounting/ledger.ts'
+import { runCountOf } from '../../swarm/accounting/ledger.ts'
 import type { Store } from '../../swarm/table/store.ts'
 
 /** A scan of a million credentials takes a minute at one update per second. */
 const CREDENTIALS_PER_UPDATE = 16_384
 
-type Counts = { accounts: number; sessions: number }
+type Counts = { sessions: number; runs: number }
 
 export class AccountingRoom {
   /** The highest counts of any passkey in the last complete scan, and so far in the current one. */
-  private largest: Counts = { accounts: 0, sessions: 0 }
-  private scanned: Counts = { accounts: 0, sessions: 0 }
+  private largest: Counts = { sessions: 0, runs: 0 }
+  private scanned: Counts = { sessions: 0, runs: 0 }
   private nextSlot = 0
 
   /** Continues the scan of the credentials. */
@@ -24,12 +24,12 @@ export class AccountingRoom {
     for (; this.nextSlot < end; this.nextSlot++) {
       const { kind, number, peers } = credentials.peek(this.nextSlot)
       if (kind === 'free' || kind === 'staged update') continue
-      scanned.accounts = Math.max(scanned.accounts, peers)
-      scanned.sessions = Math.max(scanned.sessions, sessionCountOf(store, number | 0))
+      scanned.sessions = Math.max(scanned.sessions, peers)
+      scanned.runs = Math.max(scanned.runs, runCountOf(store, number | 0))
     }
     if (end < credentials.state.highWater) return
     this.largest = scanned
-    this.scanned = { accounts: 0, sessions: 0 }
+    this.scanned = { sessions: 0, runs: 0 }
     this.nextSlot = 0
   }
 
@@ -37,7 +37,7 @@ export class AccountingRoom {
   isAbove(store: Store, fraction: number): boolean {
     if (store.control.passkeys === 'off') return false
     const capacity = usableCapacityOf(store)
-    return (['accounts', 'sessions'] as const).some(
+    return (['sessions', 'runs'] as const).some(
       (table) =>
         !hasRoomForPasskey(capacity, store[table].state.count / fraction, this.largest[table] / fraction),
     )

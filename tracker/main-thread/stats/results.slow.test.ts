@@ -54,7 +54,7 @@ test('reports browsers that a full replica refuses, for ten seconds', () => {
 
 const JOINS_PER_SECOND = 10
 
-// Clients that restart with a new peer ID leave their sessions behind, so those fill up before the accounts.
+// Clients that restart with a new peer ID leave their runs behind, so those fill up before the sessions.
 for (const userCount of [1, 3, 40, 600])
   for (const restartChance of [0, 0.7])
     test(`warns before a user goes uncounted, and until there is room (${userCount} users, restart chance ${restartChance})`, () => {

@@ -123,9 +123,9 @@ test('the capacity of the table includes the accounting tables only while passke
   const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
   const withoutPasskeys = tableCapacityBytes(store)
   apply.apply(settingsEntry({ passkeys: 'required' }))
-  // Each client has an account, a session, three words for lookups, and a quarter of a transfer.
+  // Each client has a session, a run, three words for lookups, and a quarter of a transfer.
   assert.equal(
     tableCapacityBytes(store) - withoutPasskeys,
-    store.accounts.capacity * (64 + 104 + 12 + 88 / 4),
+    store.sessions.capacity * (64 + 104 + 12 + 88 / 4),
   )
 })

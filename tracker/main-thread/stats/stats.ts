@@ -357,23 +357,23 @@ function protobufServingStateOf(state: number): State {
  * their used size: those that only administrators write, and the accounting tables while passkeys are off.
  */
 export function tableCapacityBytes(store: Store): number {
-  const { control, credentials, hybridPairs, accounts, sessions, transfers, presenceLines } = store
-  // A passkey needs only one count, however many sessions it has.
+  const { control, credentials, hybridPairs, sessions, runs, transfers, presenceLines } = store
+  // A passkey needs only one count, however many runs it has.
   const notFilledByClients = [
     credentials.region,
     hybridPairs.region,
     hybridPairs.chains,
-    store.sessionCounts.region,
+    store.runCounts.region,
   ]
   if (control.passkeys === 'off')
     notFilledByClients.push(
-      ...[accounts, sessions].flatMap(({ region, chains }) => [region, chains]),
+      ...[sessions, runs].flatMap(({ region, chains }) => [region, chains]),
       store.forgottenClients.region,
       transfers.region,
     )
   if (!control.presence)
     notFilledByClients.push(
-      ...[accounts.apart!, presenceLines, store.lastOtherEndpoints, store.otherEndpoints].map(
+      ...[sessions.apart!, presenceLines, store.lastOtherEndpoints, store.otherEndpoints].map(
         ({ region }) => region,
       ),
     )

@@ -28,7 +28,7 @@ export type FeedPage = {
 }
 const gapSchema = v.object({ reason: text, code: v.enum(Code) })
 type FeedGap = Message<typeof gapSchema>
-/** One shard's sessions. `next` is the account at which the next page starts, or null after the last. */
+/** One shard's sessions. `next` is the index at which the next page starts, or null after the last. */
 export type SessionPage = {
   readonly startCursor: string
   readonly sessions: readonly FeedLine[]
@@ -100,7 +100,7 @@ const FEED_SERVICE = {
 /** A shard that never had slots is asked too, because it may have got some since its phase was recorded. */
 const UNUSED_SHARD_TIMEOUT_MS = 500
 const OTHER_SHARD_POSITION = /^(\d{1,9})_([\da-f]{8,16}-[\da-f]{1,13}-[\da-f]{1,8}(?:-[\da-f]{1,13})?)?$/
-/** A page token has the serial of a shard, the number of an account there, and the listing's cursor. */
+/** A page token has the serial of a shard, the index of a session there, and the listing's cursor. */
 const PAGE_TOKEN = /^(\d{1,9}):(\d{1,9}):(.*)$/
 
 function cursorAt(clusterId: string, sequence: number): string {
@@ -244,7 +244,7 @@ export class ShardAccounting {
       )
     const [serial, first] = [Number(match[1]), Number(match[2])]
     const cursor = match[3] || (await this.endCursor())
-    const tokenOf = (shard: number, account: number): string => `${shard}:${account}:${cursor}`
+    const tokenOf = (shard: number, index: number): string => `${shard}:${index}:${cursor}`
     if (!this.routes.isSharded) {
       const { sessions, next } = this.readers.listOwnSessions(this.store, cursor, first, limit)
       return { sessions, cursor, nextPageToken: next === null ? '' : tokenOf(0, next) }

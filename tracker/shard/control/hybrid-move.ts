@@ -1,5 +1,5 @@
 // Registers and removes hybrid torrents in a sharded deployment. That gives a v2 info_hash another slot, so
-// its swarm, accounts and sessions must follow it. The coordinator takes these steps:
+// its swarm, sessions and runs must follow it. The coordinator takes these steps:
 //   1. It lists the info_hashes in the topology. Shards then neither serve them nor begin migrations.
 //   2. Their owners copy them to the owners of their new slots. A chunk may arrive any number of times.
 //   3. It commits the pairs.

@@ -22,7 +22,7 @@ const MAX_PEERS_PER_MIGRATION = 20_000
 const MAX_COPY_MS = 1800
 /** The line's rate is unknown at first. Later migrations follow the rate of the earlier ones. */
 const FIRST_MIGRATION_BYTES = 32_768
-/** About the size of an exported torrent, peer, account or session. */
+/** About the size of an exported torrent, peer, session or run. */
 const BYTES_PER_RECORD = 64
 /** Together they stay below Raft's limit on uncommitted data. */
 const MAX_IMPORTS_IN_FLIGHT = 24
@@ -62,9 +62,9 @@ export async function migrateSlots(
 ): Promise<boolean> {
   const { routes, host } = node
   const term = host.leaderTerm()
-  const { peerCount, torrentCount, accounts, sessions } = host.table.store
+  const { peerCount, torrentCount, sessions, runs } = host.table.store
   const slotCount = routes.owners().filter((owner) => owner === move.from).length
-  const recordCount = peerCount + torrentCount + accounts.state.highWater + sessions.state.highWater
+  const recordCount = peerCount + torrentCount + sessions.state.highWater + runs.state.highWater
   const bytesPerSlot = (BYTES_PER_RECORD * recordCount) / slotCount
   progress.totalBytes = progress.bytes + Math.round(bytesPerSlot * move.slots.length)
   const maxCount = Math.min(

@@ -5,11 +5,11 @@ import { ShardAccounting } from '../../shard/api/accounting.ts'
 import { type Gossip, ShardCaller } from '../../shard/control/calls.ts'
 import { Coordinator } from '../../shard/control/coordinator.ts'
 import { ShardNode } from '../../shard/control/node.ts'
-import { Accounts } from '../../swarm/accounting/accounts.ts'
 import type { Announce } from '../../swarm/accounting/announce.ts'
 import { TransferFeed } from '../../swarm/accounting/feed.ts'
-import { SessionLedger } from '../../swarm/accounting/ledger.ts'
+import { RunLedger } from '../../swarm/accounting/ledger.ts'
 import { PresenceFeed } from '../../swarm/accounting/presence.ts'
+import { Sessions } from '../../swarm/accounting/sessions.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import type { Fields, View } from '../../swarm/records/record.ts'
 import { ShardApplier } from '../../swarm/slots/applier.ts'
@@ -68,14 +68,14 @@ function both(first: Canary, second: Canary): Canary {
   }
 }
 
-const addRepeatedSessions = replace(
-  SessionLedger.prototype,
-  'importSessions',
-  (importSessions) =>
-    function (this: SessionLedger, sessions: unknown) {
-      // The ledger keeps the sessions that the imported ones would replace.
-      const restore = replace(SessionLedger.prototype, 'removeSession', () => () => {})()
-      const result = Reflect.apply(importSessions, this, [sessions])
+const addRepeatedRuns = replace(
+  RunLedger.prototype,
+  'importRuns',
+  (importRuns) =>
+    function (this: RunLedger, runs: unknown) {
+      // The ledger keeps the runs that the imported ones would replace.
+      const restore = replace(RunLedger.prototype, 'removeRun', () => () => {})()
+      const result = Reflect.apply(importRuns, this, [runs])
       restore()
       return result
     },
@@ -124,7 +124,7 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   ),
   // Importing a chunk again does no harm by itself.
   'repeated-chunk-is-imported': both(
-    addRepeatedSessions,
+    addRepeatedRuns,
     rewriteCommands((command, routes) => {
       // This has the effect of an applier that does not compare the index with the number of imported chunks.
       const state = routes.state()
@@ -187,8 +187,8 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   ),
   'feed-hides-a-loss': replace(TransferFeed.prototype, 'recordLoss', () => () => {}),
   'moved-sessions-need-no-resync': replace(PresenceFeed.prototype, 'requestResync', () => () => {}),
-  'sessions-stay-behind': replace(SessionLedger.prototype, 'exportSessions', () => () => null),
-  'accounts-are-not-purged': replace(Accounts.prototype, 'deleteAccounts', () => () => {}),
+  'runs-stay-behind': replace(RunLedger.prototype, 'exportRuns', () => () => null),
+  'sessions-are-not-purged': replace(Sessions.prototype, 'deleteSessions', () => () => {}),
   'hybrids-are-not-copied': replace(HashTable.prototype, 'overwrite', () => () => {}),
   'chains-are-not-split': keepChainsInGrowth,
   'snapshot-sees-a-later-growth': replace(Region.prototype, 'copyBeforeWrite', () => () => {}),
@@ -207,8 +207,8 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
   'hybrid-swarm-stays-behind': rewriteCommands((command) =>
     command.action === 'import hybrids' ? { ...command, id: 0 } : command,
   ),
-  'hybrid-sessions-stay-behind': rewriteCommands((command) =>
-    command.action === 'import hybrids' && command.kind === 'sessions' ? { ...command, id: 0 } : command,
+  'hybrid-runs-stay-behind': rewriteCommands((command) =>
+    command.action === 'import hybrids' && command.kind === 'runs' ? { ...command, id: 0 } : command,
   ),
   'moving-hybrid-is-served': replace(
     ShardRoutes.prototype,
@@ -218,7 +218,7 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
         return !this.isSharded || this.serves(this.slotOf(words, at))
       },
   ),
-  'repeated-sessions-are-added': addRepeatedSessions,
+  'repeated-runs-are-added': addRepeatedRuns,
   'chains-are-not-split': keepChainsInGrowth,
   'peer-details-are-not-compared': rewriteGossip((gossip) => ({ ...gossip, peerDetails: true })),
   'one-import-at-a-time': rewriteGossip((gossip) =>
@@ -232,12 +232,12 @@ export const COMPARISON_CANARIES: Readonly<Record<string, Canary>> = {
         return Reflect.apply(call, this, [{ ...shard, wasActive: true }, ...rest])
       },
   ),
-  'repeated-completion-is-counted': replace(SessionLedger.prototype, 'claimCompletion', () => () => true),
+  'repeated-completion-is-counted': replace(RunLedger.prototype, 'claimCompletion', () => () => true),
   'missing-key-is-another-client': replace(
-    SessionLedger.prototype,
+    RunLedger.prototype,
     'record',
     (record) =>
-      function (this: SessionLedger, announce: Announce, wasInSwarm: boolean) {
+      function (this: RunLedger, announce: Announce, wasInSwarm: boolean) {
         return Reflect.apply(record, this, [{ ...announce, key: announce.key || -1 }, wasInSwarm])
       },
   ),

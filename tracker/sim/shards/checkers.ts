@@ -185,9 +185,9 @@ function checkPeers(learners: readonly SimReplica[], { clients }: Workload): voi
 
 async function checkAccounting(learners: readonly SimReplica[], workload: Workload): Promise<void> {
   for (const { applier } of learners) {
-    const stored = applier.tableWriter.store.sessions.recordsInUse()
-    const sessions = Array.from(stored, (session) => wordsOf(session).subarray(1).join())
-    assert.equal(new Set(sessions).size, sessions.length, 'a session is stored twice')
+    const stored = applier.tableWriter.store.runs.recordsInUse()
+    const runs = Array.from(stored, (run) => wordsOf(run).subarray(1).join())
+    assert.equal(new Set(runs).size, runs.length, 'a run is stored twice')
   }
   const reader = learners.at(-1)!
   while (await workload.readFeed(reader));

@@ -12,7 +12,7 @@ import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'
 import { toWords } from '../../swarm/records/record.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
-import { ACCOUNTS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
+import { SESSIONS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { TIME_BUCKET_MS } from '../../swarm/table/layout.ts'
 import {
   AdministeredRun,
@@ -276,7 +276,7 @@ class Comparison extends AdministeredRun {
   /**
    * Waits until the other shards have finished the migrations among them. Those may wait for shard 0 only
    * where they would lose data: it alone knows whether a hybrid torrent has changed its slot, and a target
-   * without the configuration of the source would drop the accounts of passkeys that it does not know.
+   * without the configuration of the source would drop the sessions of passkeys that it does not know.
    */
   private async awaitMigrationsWithoutShard0(): Promise<void> {
     const { deployment } = this
@@ -311,7 +311,7 @@ class Comparison extends AdministeredRun {
       const owner = owners.find(({ routes }) => routes.servesInfoHash(infoHash, 0))!
       assertSame(`the swarm ${hexOf(infoHash)}`, swarmAt(owner, infoHash), swarmAt(single.learner, infoHash))
     }
-    assertSame('the number of sessions', sessionCountOf(owners), sessionCountOf([single.learner]))
+    assertSame('the number of runs', runCountOf(owners), runCountOf([single.learner]))
     const unused = owners.filter(
       ({ shard }) => this.phaseOf(shard.id) === 'standby' && !this.formerlyActive.has(shard),
     )
@@ -357,7 +357,7 @@ class Comparison extends AdministeredRun {
         )
         const counted = completionsAt(learner, infoHash)
         assert.ok(
-          // Each change of a pair gives the clients of its v2 info_hash other sessions.
+          // Each change of a pair gives the clients of its v2 info_hash other runs.
           counted <= completed.length * (1 + (this.hybridChangeCounts.get(infoHash) ?? 0)),
           `${completed.length} clients completed ${hexOf(infoHash)}, but its scrape says ${counted}`,
         )
@@ -383,8 +383,8 @@ function alignClock(shard: SimShard): void {
   while (shard.learner.store.timeMs < endMs) shard.advanceTime(CLOCK_STEP_MS)
 }
 
-function sessionCountOf(replicas: readonly SimReplica[]): string {
-  return `${replicas.reduce((sum, { applier }) => sum + applier.tableWriter.store.sessions.state.count, 0)}`
+function runCountOf(replicas: readonly SimReplica[]): string {
+  return `${replicas.reduce((sum, { applier }) => sum + applier.tableWriter.store.runs.state.count, 0)}`
 }
 
 /** Makes a backup, and returns the chunks that a live restore sends. */
@@ -392,8 +392,8 @@ function restoreChunksFor({ store }: SimReplica): Int32Array[] {
   return backupOf(store).chunks.flatMap(({ kind, words }) =>
     kind === 'swarms'
       ? [words.slice()]
-      : kind === 'accounts'
-        ? [Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...words)]
+      : kind === 'sessions'
+        ? [Int32Array.of(SESSIONS_CHUNK_MARKER, ...words)]
         : [],
   )
 }

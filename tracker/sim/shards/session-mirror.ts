@@ -31,16 +31,16 @@ export class SessionMirror {
     return hasAdvanced
   }
 
-  /** Reads to the end, and checks that the mirror has the session of each account in `stores`. */
+  /** Reads to the end, and checks that the mirror has each session in `stores`. */
   async assertMatches(accounting: ShardAccounting, stores: readonly Store[]): Promise<void> {
     while (await this.advance(accounting));
     const stored = stores.flatMap((store) => {
       const feed = new PresenceFeed(store)
       const sessions = Array.from(
-        { length: store.accounts.state.highWater },
+        { length: store.sessions.state.highWater },
         (_, i) => feed.readLastLine(i)?.session ?? [],
       ).flat()
-      assert.equal(sessions.length, store.accounts.state.count, 'an account has no live session')
+      assert.equal(sessions.length, store.sessions.state.count, 'a session has no line')
       return sessions
     })
     assert.deepEqual(

@@ -22,7 +22,7 @@ import {
   STARTED_EVENT_FLAG,
 } from '../table/change.ts'
 import { MAX_CLUSTER_VERSION } from '../table/cluster-version.ts'
-import { maxAccounts } from '../table/layout.ts'
+import { maxSessions } from '../table/layout.ts'
 import type { TableLimits } from '../table/limits.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
@@ -80,7 +80,7 @@ class AccountingHarness {
     )
     for (const name of PASSKEY_NAMES) {
       const initialSigningKeyBytes = new Uint8Array(64).fill(1)
-      // Give only one passkey a peer limit. The accounts of such passkeys use other hash chain keys, and both
+      // Give only one passkey a peer limit. The sessions of such passkeys use other hash chain keys, and both
       // kinds must be tested.
       const maxPeers = name === 'ben' ? 100 : 0
       this.applier.apply(
@@ -258,9 +258,9 @@ test("passkey totals match the clients' true traffic exactly", async () => {
   }
 })
 
-test('one passkey can use only a quarter of the traffic accounts, so other passkeys are still accounted', () => {
+test('one passkey can use only a quarter of the traffic sessions, so other passkeys are still accounted', () => {
   const world = new AccountingHarness()
-  const capacity = maxAccounts(LIMITS)
+  const capacity = maxSessions(LIMITS)
   const start = { downloaded: 0, uploaded: 0, left: 1 }
   const client = (passkey: string, clientNumber: number): Client => ({
     passkey,
@@ -275,7 +275,7 @@ test('one passkey can use only a quarter of the traffic accounts, so other passk
   world.applyAnnounce(client('ben', capacity + 1), { ...start, uploaded: 5 }, 1, 0)
   assert.equal(findCredentialByName(world.store, 'passkey', 'anna')!.peers, capacity / 4)
   assert.equal(findCredentialByName(world.store, 'passkey', 'ben')!.uploadedBytes, 5)
-  // Each of the other clients is refused both an account and a session.
+  // Each of the other clients is refused both a session and a run.
   assert.equal(world.store.readCounter('accounts_refused_full'), (2 * capacity * 3) / 4)
   assert.equal(world.store.peerCount, capacity + 1)
 })

@@ -2,54 +2,54 @@
 // (docs/decisions/0033-accounting-by-session.md). records/accounting.ts declares the records.
 //
 // A client of a passkey is in two tables:
-// - Its *account* (accounts.ts) exists while it is in a swarm, and takes a place under the passkey's peer
+// - Its *session* (sessions.ts) exists while it is in a swarm, and takes a place under the passkey's peer
 //   limit (peer-limit.ts). It lets a front end see whether an announce is news, and lets a revocation find
 //   the peer.
-// - Its *session* (ledger.ts) remembers the byte totals of one run of the client, and outlives the account.
-//   sessions.ts compares each announce with it, and decides the *credit*: the bytes that are new.
+// - Its *run* (ledger.ts) remembers its byte totals since `started`, and outlives the session.
+//   runs.ts compares each announce with it, and decides the *credit*: the bytes that are new.
 //   seed-time.ts adds the time for which the client has seeded.
 //
 // A credit is added to the passkey's totals, and becomes a *transfer* in the feed that a site reads
-// (feed.ts). If the site wants to know who is in a swarm, each change of an account also becomes a line of a
+// (feed.ts). If the site wants to know who is in a swarm, each change of a session also becomes a line of a
 // second feed (presence.ts).
 
 import { findCredential, isBarredLeecher } from '../credentials/credentials.ts'
 import { addUsage } from '../credentials/record-writer.ts'
-import type { Account } from '../records/accounting.ts'
+import type { Session } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
 import { HAS_PASSKEY_FLAG, hasPortZero, isWebPeer, loggedBodyOffset } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
-import { idleBucketsOf } from './account-finder.ts'
-import type { AccountPeers } from './account-peers.ts'
-import { sweepAccounts } from './account-sweep.ts'
-import { Accounts, type Client } from './accounts.ts'
 import { Announce, isAccountable } from './announce.ts'
 import { TransferFeed } from './feed.ts'
-import { SessionLedger } from './ledger.ts'
+import { RunLedger } from './ledger.ts'
 import { PeerLimit } from './peer-limit.ts'
 import { PresenceFeed } from './presence.ts'
+import type { Credit } from './runs.ts'
 import { continuesSeeding, SeedTime, seedTimeCredit } from './seed-time.ts'
-import type { Credit } from './sessions.ts'
+import { idleBucketsOf } from './session-finder.ts'
+import type { SessionPeers } from './session-peers.ts'
+import { sweepSessions } from './session-sweep.ts'
+import { type Client, Sessions } from './sessions.ts'
 
 export class Accounting {
   readonly store: Store
-  readonly peers: AccountPeers
-  readonly accounts: Accounts
-  readonly ledger: SessionLedger
+  readonly peers: SessionPeers
+  readonly sessions: Sessions
+  readonly ledger: RunLedger
   readonly peerLimit: PeerLimit
   readonly feed: TransferFeed
   readonly presence: PresenceFeed
   readonly seedTime: SeedTime
 
-  constructor(store: Store, peers: AccountPeers) {
+  constructor(store: Store, peers: SessionPeers) {
     this.store = store
     this.peers = peers
-    this.ledger = new SessionLedger(store)
+    this.ledger = new RunLedger(store)
     this.feed = new TransferFeed(store)
     this.presence = new PresenceFeed(store, peers)
     this.seedTime = new SeedTime(store, peers, this.feed)
-    this.accounts = new Accounts(store, peers, this.presence, this.seedTime)
-    this.peerLimit = new PeerLimit(store, this.accounts, peers, this.ledger)
+    this.sessions = new Sessions(store, peers, this.presence, this.seedTime)
+    this.peerLimit = new PeerLimit(store, this.sessions, peers, this.ledger)
   }
 
   /**
@@ -64,19 +64,19 @@ export class Accounting {
     const announce = new Announce(this.store, words, at)
     const credential = this.credentialOf(announce)
     if (hasPortZero(header)) {
-      // No peer can connect to this client, so it is not stored and gets no account.
+      // No peer can connect to this client, so it is not stored and gets no session.
       if (credential) this.appendTransfer(announce, credential, this.credit(announce, credential, null))
       return false
     }
     if (credential === null) return this.refuse()
-    const account = this.accounts.find(announce)
+    const session = this.sessions.find(announce)
     if (isBarredLeecher(this.store, words, at, loggedBodyOffset(words, at))) {
       // The bytes of a leecher count even if it may no longer download.
-      this.record(announce, credential, account, 'leaves')
+      this.record(announce, credential, session, 'leaves')
       return this.refuse()
     }
-    if (account === null && !this.peerLimit.makeRoom(announce, credential)) return this.refuse()
-    this.record(announce, credential, account, 'stays')
+    if (session === null && !this.peerLimit.makeRoom(announce, credential)) return this.refuse()
+    this.record(announce, credential, session, 'stays')
     return true
   }
 
@@ -85,20 +85,20 @@ export class Accounting {
     if (!isAccountable(words[at]!) || this.store.control.passkeys === 'off') return
     const announce = new Announce(this.store, words, at)
     const credential = this.credentialOf(announce)
-    if (credential !== null) this.record(announce, credential, this.accounts.find(announce), 'leaves')
+    if (credential !== null) this.record(announce, credential, this.sessions.find(announce), 'leaves')
   }
 
   /**
    * Call before the change record at words[at] overwrites the peer of another client. Returns true if that
-   * client keeps its account. It does not if the record is a `started` of its passkey, which is its restart.
+   * client keeps its session. It does not if the record is a `started` of its passkey, which is its restart.
    */
   displace(client: Client, words: Int32Array, at: number): boolean {
-    const account = this.accounts.find(client)
-    if (account === null) return false
-    this.seedTime.noteRefresh(account)
+    const session = this.sessions.find(client)
+    if (session === null) return false
+    this.seedTime.noteRefresh(session)
     const announce = isAccountable(words[at]!) ? new Announce(this.store, words, at) : null
     if (announce?.event === 'started' && announce.passkey === client.passkey) return false
-    this.accounts.displace(account)
+    this.sessions.displace(session)
     return true
   }
 
@@ -115,53 +115,53 @@ export class Accounting {
   /** Does the periodic work for `stepMs` of cluster time. */
   sweep(stepMs: number): void {
     this.store.control.accountingCapacity = 0
-    this.ledger.dropExpiredSessions(stepMs)
+    this.ledger.dropExpiredRuns(stepMs)
     this.presence.appendRequestedResync()
-    sweepAccounts(this, stepMs)
+    sweepSessions(this, stepMs)
   }
 
-  /** Credits an announce, and opens, renews or closes its account. */
+  /** Credits an announce, and opens, renews or closes its session. */
   private record(
     announce: Announce,
     credential: CredentialRecord,
-    known: Account | null,
+    known: Session | null,
     outcome: 'stays' | 'leaves',
   ): void {
     const stays = outcome === 'stays'
-    const { accounts, peers, presence } = this
+    const { sessions, peers, presence } = this
     if (known !== null && stays && !continuesSeeding(announce)) this.seedTime.noteRefresh(known)
     const credit = this.credit(announce, credential, known)
-    const account = known ?? (stays ? accounts.open(announce, credential) : null)
-    if (account !== null) {
+    const session = known ?? (stays ? sessions.open(announce, credential) : null)
+    if (session !== null) {
       // Totals that were ignored must be committed again.
-      accounts.renew(account, announce, credential, stays && !credit.ignoredBecause ? announce.totalsHash : 0)
+      sessions.renew(session, announce, credential, stays && !credit.ignoredBecause ? announce.totalsHash : 0)
       // A client that stops leaves in both address families. A browser may still have another connection.
-      if (!stays && !isWebPeer(announce.header)) peers.evict(account)
-      const hasLeft = !stays && !peers.isInSwarm(account)
+      if (!stays && !isWebPeer(announce.header)) peers.evict(session)
+      const hasLeft = !stays && !peers.isInSwarm(session)
       presence.recordAnnounce(
-        account,
+        session,
         presenceEventOf(announce, credit, hasLeft),
         announce,
         isTransfer(credit),
       )
-      if (hasLeft) accounts.close(account)
+      if (hasLeft) sessions.close(session)
     } else if (stays) this.store.incrementCounter('accounts_refused_full')
     // The transfer comes last, so that a reader never finds it without its presence line.
     this.appendTransfer(announce, credential, credit)
   }
 
-  /** Applies an announce to its session, and adds the credit to the credential's totals. */
-  private credit(announce: Announce, credential: CredentialRecord, account: Account | null): Credit {
+  /** Applies an announce to its run, and adds the credit to the credential's totals. */
+  private credit(announce: Announce, credential: CredentialRecord, session: Session | null): Credit {
     const { store } = this
-    const credit = this.ledger.record(announce, account !== null)
+    const credit = this.ledger.record(announce, session !== null)
     if (credit.ignoredBecause === 'full') store.incrementCounter('accounts_refused_full')
-    if (credit.ignoredBecause === 'too many sessions') store.incrementCounter('sessions_refused_per_peer_id')
+    if (credit.ignoredBecause === 'too many runs') store.incrementCounter('sessions_refused_per_peer_id')
     if (credit.ignoredBecause === 'implausible') store.incrementCounter('implausible_byte_counts')
     const isRepeat =
-      account === null
+      session === null
         ? announce.event === 'stopped'
-        : account.totalsHash === announce.totalsHash && idleBucketsOf(store, account) === 0
-    // After a rollback, an account only seems to have been renewed just now.
+        : session.totalsHash === announce.totalsHash && idleBucketsOf(store, session) === 0
+    // After a rollback, a session only seems to have been renewed just now.
     if (hasCredit(credit) || !isRepeat || credit.mayBeDelivered)
       addUsage(store, credential, {
         downloadedBytes: credit.downloaded,

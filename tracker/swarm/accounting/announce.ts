@@ -17,7 +17,7 @@ import {
 } from '../table/change.ts'
 import type { Store } from '../table/store.ts'
 import { v1InfoHashOf } from './hybrid-pairs.ts'
-import type { Report } from './sessions.ts'
+import type { Report } from './runs.ts'
 
 // The front ends read these fields for each announce, so they use offsets instead of views.
 const { infoHash: INFO_HASH, identityTag: IDENTITY_TAG, passkey: PASSKEY } = CHANGE_BODY.offsets

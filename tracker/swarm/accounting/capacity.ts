@@ -1,23 +1,23 @@
-// How many accounts and sessions fit into `--memory`, and each passkey's share of them.
+// How many sessions and runs fit into `--memory`, and each passkey's share of them.
 
-import { ACCOUNT, SESSION, TRANSFER } from '../records/accounting.ts'
+import { RUN, SESSION, TRANSFER } from '../records/accounting.ts'
 import { approximateMemoryBytes } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import { shrinkingShareOf } from './shrinking-share.ts'
 
-/** The chains of accounts and of sessions, and the forgotten clients, have one word each. */
-const FIXED_WORDS_PER_SESSION = 3
+/** The chains of sessions and of runs, and the forgotten clients, have one word each. */
+const FIXED_WORDS_PER_RUN = 3
 
 /**
- * Returns the number of accounts, and of sessions, that fit into the part of `--memory` that the swarms leave
+ * Returns the number of sessions, and of runs, that fit into the part of `--memory` that the swarms leave
  * free. They always get an eighth of it, so that anonymous peers cannot stop accounting.
  */
 export function usableCapacityOf(store: Store): number {
-  const { capacity } = store.sessions
+  const { capacity } = store.runs
   const memoryBytes = approximateMemoryBytes(store.limits)
-  const fixedBytes = 4 * (capacity * FIXED_WORDS_PER_SESSION + store.transfers.capacity * TRANSFER.wordCount)
+  const fixedBytes = 4 * (capacity * FIXED_WORDS_PER_RUN + store.transfers.capacity * TRANSFER.wordCount)
   const freeBytes = Math.max(memoryBytes / 8, memoryBytes - store.allowedSwarmBytes - fixedBytes)
-  return Math.min(capacity, Math.floor(freeBytes / (4 * (ACCOUNT.wordCount + SESSION.wordCount))))
+  return Math.min(capacity, Math.floor(freeBytes / (4 * (SESSION.wordCount + RUN.wordCount))))
 }
 
 /**
@@ -29,7 +29,7 @@ export function recentCapacityOf(store: Store): number {
 }
 
 /**
- * True if a passkey may open another session or account, if it has `ownCount` of all `usedCount`. At least
+ * True if a passkey may open another run or session, if it has `ownCount` of all `usedCount`. At least
  * 512 passkeys are needed to fill a `capacity` of 16,384 or more. The health asks the same question.
  */
 export function hasRoomForPasskey(capacity: number, usedCount: number, ownCount: number): boolean {

@@ -6,7 +6,7 @@ import { type EditableTransfer, ORIGIN_SERIAL_MODULUS, TRANSFER } from '../recor
 import type { CredentialRecord } from '../records/credential.ts'
 import { type ReadonlyWords, wordsOf } from '../records/record.ts'
 import type { Store } from '../table/store.ts'
-import type { Credit } from './sessions.ts'
+import type { Credit } from './runs.ts'
 
 /** Maximum fraction of the feed's capacity that one passkey may fill in one hour. */
 const MAX_SHARE_PER_PASSKEY = 0.25

@@ -1,5 +1,5 @@
 // Tests byte accounting, peer limits and revocation through the state machine, with sequences of announces
-// that real clients produce. sessions.slow.test.ts tests the accounting model with random sequences.
+// that real clients produce. runs.slow.test.ts tests the accounting model with random sequences.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
@@ -8,7 +8,7 @@ import { addCredentialEntry, revokeCredentialEntry } from '../credentials/creden
 import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { maxAccounts, tableLimitsForMemory } from '../table/layout.ts'
+import { maxSessions, tableLimitsForMemory } from '../table/layout.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
 import { TransferFeed } from './feed.ts'
 import { bootstrappedStore, MB, SMALL_LIMITS, type TestAnnounce, TestSite } from './fixtures/site.ts'
@@ -64,11 +64,8 @@ const BYTE_CASES: Record<string, [number, (TestAnnounce | number)[]]> = {
     180,
     [START, START, stop(100), stop(80)],
   ],
-  'a whole session is delivered twice': [
-    100,
-    [START, { down: 50 }, stop(100), START, { down: 50 }, stop(100)],
-  ],
-  'a session is delivered in reverse order': [100, [stop(100), { down: 50 }, START]],
+  'a whole run is delivered twice': [100, [START, { down: 50 }, stop(100), START, { down: 50 }, stop(100)]],
+  'a run is delivered in reverse order': [100, [stop(100), { down: 50 }, START]],
   'a client keeps its totals while it is paused': [
     150,
     [START, START, stop(100), { ...START, down: 100 }, stop(100), { down: 150 }],
@@ -298,7 +295,7 @@ test('presence has both endpoints of a dual-stack client', () => {
   assert.deepEqual(presence.readLastLine(0), lines[2])
 })
 
-test('a snapshot holds the state from when it began, and a backup keeps sessions and pairs but not the feed', async () => {
+test('a snapshot holds the state from when it began, and a backup keeps runs and pairs but not the feed', async () => {
   const site = new TestSite()
   site.applier.apply(HYBRID_PAIR_ENTRY)
   site.announce({}, START, { down: 100 })
@@ -316,9 +313,9 @@ test('a snapshot holds the state from when it began, and a backup keeps sessions
   assert.deepEqual([restored.totalsOf().down, new TransferFeed(restored.store).length], [130, 1])
 })
 
-test('one passkey holds at most a quarter of the sessions, and a forgotten client is not credited again', () => {
+test('one passkey holds at most a quarter of the runs, and a forgotten client is not credited again', () => {
   const site = new TestSite()
-  const share = maxAccounts(SMALL_LIMITS) / 4
+  const share = maxSessions(SMALL_LIMITS) / 4
   site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
   for (let peerId = 1; peerId <= share + 10; peerId++) site.announce({ peerId }, START, { down: 1 })
   site.announce({ user: 'solo' }, START, stop(5))
@@ -328,9 +325,9 @@ test('one passkey holds at most a quarter of the sessions, and a forgotten clien
   assert.equal(site.totalsOf('ada').down, share + 2)
 })
 
-test('a new passkey does not inherit the sessions of the revoked one in its slot', () => {
+test('a new passkey does not inherit the runs of the revoked one in its slot', () => {
   const site = new TestSite()
-  const share = maxAccounts(SMALL_LIMITS) / 4
+  const share = maxSessions(SMALL_LIMITS) / 4
   const joinAll = (each: TestSite) => {
     for (let peerId = 1; peerId <= share + 10; peerId++) each.announce({ peerId }, START, { down: 1 })
   }
@@ -339,17 +336,17 @@ test('a new passkey does not inherit the sessions of the revoked one in its slot
   const renewed = new TestSite(site.store)
   renewed.announce({ peerId: 999 }, START, { down: 1 })
   assert.equal(renewed.totalsOf().down, 1)
-  // Dropping the old sessions must not make room for the new passkey beyond its share.
+  // Dropping the old runs must not make room for the new passkey beyond its share.
   renewed.advanceSeconds(130)
   joinAll(renewed)
   assert.equal(renewed.totalsOf().down, share)
 })
 
-test('a completion counts once in the scrape, although its session makes room for the next one', () => {
+test('a completion counts once in the scrape, although its run makes room for the next one', () => {
   const site = new TestSite()
   const run = () => site.announce({}, START, { event: 'completed', left: 0 }, { event: 'stopped', left: 0 })
   run()
-  for (let peerId = 2; peerId <= maxAccounts(SMALL_LIMITS) / 4; peerId++)
+  for (let peerId = 2; peerId <= maxSessions(SMALL_LIMITS) / 4; peerId++)
     site.announce({ peerId, torrent: 2 }, START)
   site.advanceSeconds(130)
   run()
@@ -369,7 +366,7 @@ test('a forgotten client is not credited again in a new cluster with another cap
   assert.equal(restored.totalsOf().down, 4)
 })
 
-test('eight passkeys that open all the sessions they can do not stop accounting for another', () => {
+test('eight passkeys that open all the runs they can do not stop accounting for another', () => {
   const site = new TestSite()
   for (let n = 0; n < 8; n++) {
     const user = `user${n}`
@@ -383,7 +380,7 @@ test('eight passkeys that open all the sessions they can do not stop accounting 
         initialSigningKeyBytes,
       }),
     )
-    for (let peerId = 1; peerId <= maxAccounts(SMALL_LIMITS) / 4; peerId++)
+    for (let peerId = 1; peerId <= maxSessions(SMALL_LIMITS) / 4; peerId++)
       site.announce({ user, peerId, port: peerId, torrent: 10 + n }, START)
   }
   site.announce({}, START, { down: 5 })
@@ -410,7 +407,7 @@ test('a client with port 0 is credited, but has no peer', () => {
   assert.deepEqual([site.totalsOf(), site.store.peerCount], [{ down: 5, up: 2, peers: 0 }, 0])
 })
 
-test("a passkey's share of the sessions is a share of the memory limit", () => {
+test("a passkey's share of the runs is a share of the memory limit", () => {
   const memoryBytes = 16 << 20
   const site = new TestSite(bootstrappedStore(tableLimitsForMemory(memoryBytes, false)))
   for (let peerId = 1; site.store.readCounter('accounts_refused_full') === 0; peerId++)
@@ -419,21 +416,18 @@ test("a passkey's share of the sessions is a share of the memory limit", () => {
   assert.ok(site.store.bytesInUse < memoryBytes / 4, `${site.store.bytesInUse} bytes`)
 })
 
-test('a peer ID with too many sessions is counted, but not as a full table', () => {
+test('a peer ID with too many runs is counted, but not as a full table', () => {
   const site = new TestSite()
   for (let key = 1; key <= 40; key++) site.announce({ key }, START)
-  assert.deepEqual(
-    [site.store.sessions.state.count, site.store.readCounter('accounts_refused_full')],
-    [32, 0],
-  )
+  assert.deepEqual([site.store.runs.state.count, site.store.readCounter('accounts_refused_full')], [32, 0])
   assert.equal(site.store.readCounter('sessions_refused_per_peer_id'), 8)
 })
 
-test('lowering the maximum interval keeps the sessions of waiting clients, although space is short', () => {
+test('lowering the maximum interval keeps the runs of waiting clients, although space is short', () => {
   const site = new TestSite()
-  const count = maxAccounts(SMALL_LIMITS) / 4
+  const count = maxSessions(SMALL_LIMITS) / 4
   for (let peerId = 1; peerId <= count; peerId++) site.announce({ peerId, port: peerId }, START)
   site.applier.apply(settingsEntry({ intervalSeconds: 60, intervalMaxSeconds: 60 }))
   site.advanceSeconds(600)
-  assert.equal(site.store.sessions.state.count, count)
+  assert.equal(site.store.runs.state.count, count)
 })

@@ -1,25 +1,25 @@
 // Presence tells a site which clients of passkeys are in which swarms. The state machine writes it, and any
 // thread can read it. Its lines have a ring of their own, so that they never evict transfers (feed.ts).
 //
-// Each account keeps its last line, from which a site can list who is present. The API calls that a session.
+// Each session keeps its last line, from which a site can list who is present.
 // Backups and migrations leave the last lines out, because the stored peers have the same facts.
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import { decodeName, findCredential } from '../credentials/credentials.ts'
 import {
-  type Account,
   OTHER_ENDPOINT,
   type PRESENCE_EVENTS,
   PRESENCE_LINE,
   type PresenceLine,
+  type Session,
 } from '../records/accounting.ts'
 import { clearRecord, copyRecord, isEqual, toBytes, type ViewOf } from '../records/record.ts'
 import { isWebPeer, portOf, word0For } from '../table/change.ts'
 import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import { setChecksum, tryCopyChecksummed } from '../table/record-ring.ts'
 import type { Store } from '../table/store.ts'
-import type { AccountPeers } from './account-peers.ts'
 import { type Announce, hashPeerId } from './announce.ts'
+import type { SessionPeers } from './session-peers.ts'
 
 /** A client can leave one swarm of a hybrid torrent and stay in the other, so their IDs must differ. */
 const V2_SWARM_ID_MASK = 512
@@ -32,7 +32,7 @@ export type Presence = {
   readonly time: number
   readonly name: string
   readonly infoHash: Uint8Array
-  /** The client in its swarm, which is an account. The API calls it a session. */
+  /** The client in its swarm. */
   readonly session?: {
     readonly id: string
     /** In hex. */
@@ -50,13 +50,13 @@ export type Presence = {
 export class PresenceFeed {
   private readonly store: Store
   private readonly ring: Store['presenceLines']
-  private readonly peers: AccountPeers | undefined
+  private readonly peers: SessionPeers | undefined
   /** The line that is being read or written. */
   private readonly line = PRESENCE_LINE.create()
   private readonly otherEndpoint = OTHER_ENDPOINT.create()
 
   /** Only the state machine has `peers`. */
-  constructor(store: Store, peers?: AccountPeers) {
+  constructor(store: Store, peers?: SessionPeers) {
     this.store = store
     this.peers = peers
     this.ring = store.presenceLines
@@ -75,7 +75,7 @@ export class PresenceFeed {
     return this.ring.oldestSequence
   }
 
-  /** False while a snapshot is being loaded. It has the rings after the last lines of the accounts. */
+  /** False while a snapshot is being loaded. It has the rings after the last lines of the sessions. */
   get isLoaded(): boolean {
     const { ring, line, otherEndpoint } = this
     const { otherEndpoints } = this.store
@@ -94,10 +94,10 @@ export class PresenceFeed {
     return { presence: decodeLine(line, otherEndpoint), nextTransfer, hasTransfer }
   }
 
-  /** Returns the last line of the account with this index. Returns null if it has none, or is getting one. */
+  /** Returns the last line of the session with this index. Returns null if it has none, or is getting one. */
   readLastLine(index: number): Presence | null {
     const { line, otherEndpoint, store } = this
-    const { lastLine } = store.accounts.peek(index)
+    const { lastLine } = store.sessions.peek(index)
     const isRead =
       lastLine !== null &&
       tryCopyChecksummed(lastLine, index, line) &&
@@ -110,53 +110,53 @@ export class PresenceFeed {
    * Appends the line for an announce. If `hasTransfer` is true, the caller appends the announce's transfer
    * next. An update that changes nothing gets no line.
    */
-  recordAnnounce(account: Account, event: PresenceEvent, announce: Announce, hasTransfer: boolean): void {
-    if (!this.isOn) return void this.forget(account)
-    const { lastLine } = account
-    if (!this.describe(account, announce)) return
-    if (event === 'updated' && !hasTransfer && this.isLastLineOf(account)) return
+  recordAnnounce(session: Session, event: PresenceEvent, announce: Announce, hasTransfer: boolean): void {
+    if (!this.isOn) return void this.forget(session)
+    const { lastLine } = session
+    if (!this.describe(session, announce)) return
+    if (event === 'updated' && !hasTransfer && this.isLastLineOf(session)) return
     // rain 2.3.1 sends the torrent's full size with `stopped`, even as a seeder.
     if (lastLine !== null && event === 'stopped')
       this.line.leftBytes = Math.min(this.line.leftBytes, lastLine.leftBytes)
     const hasLeft = event === 'stopped' || event === 'expired'
     this.stamp(lastLine !== null || hasLeft ? event : 'started', hasTransfer)
-    // Change the account first, so that a listing has everything before its cursor.
-    if (hasLeft) this.store.accounts.edit(account).lastLine = null
-    else this.storeLastLine(account)
+    // Change the session first, so that a listing has everything before its cursor.
+    if (hasLeft) this.store.sessions.edit(session).lastLine = null
+    else this.storeLastLine(session)
     if (this.line.hasOtherEndpoint) this.store.otherEndpoints.append(this.otherEndpoint, this.length)
     this.ring.append(this.line)
   }
 
-  /** Appends a line for an account that is closed without an announce, if the site knows it. */
-  recordExpiry(account: Account, hasTransfer: boolean): void {
-    if (!this.isOn) this.forget(account)
-    const { lastLine } = account
+  /** Appends a line for a session that is closed without an announce, if the site knows it. */
+  recordExpiry(session: Session, hasTransfer: boolean): void {
+    if (!this.isOn) this.forget(session)
+    const { lastLine } = session
     if (lastLine === null) return
     copyRecord(lastLine, this.line)
     this.line.hasOtherEndpoint = false
     this.stamp('expired', hasTransfer)
-    this.store.accounts.edit(account).lastLine = null
+    this.store.sessions.edit(session).lastLine = null
     this.ring.append(this.line)
   }
 
-  /** Sets the last line of an account from another shard or a backup. The site learns of it by a resync. */
-  adopt(account: Account, announce: Announce): void {
-    if (!this.describe(account, announce)) return
+  /** Sets the last line of a session from another shard or a backup. The site learns of it by a resync. */
+  adopt(session: Session, announce: Announce): void {
+    if (!this.describe(session, announce)) return
     this.stamp('updated', false)
-    this.storeLastLine(account)
+    this.storeLastLine(session)
     this.requestResync()
   }
 
-  /** Removes the last line of an account. The site learns of it by a resync. */
-  forget(account: Account): void {
-    if (account.lastLine === null) return
-    this.store.accounts.edit(account).lastLine = null
+  /** Removes the last line of a session. The site learns of it by a resync. */
+  forget(session: Session): void {
+    if (session.lastLine === null) return
+    this.store.sessions.edit(session).lastLine = null
     this.requestResync()
   }
 
   requestResync(): void {
     // While presence is off, only a site that has had lines needs to know.
-    if (this.isOn || this.store.accounts.apart!.state.highWater > 0)
+    if (this.isOn || this.store.sessions.apart!.state.highWater > 0)
       this.store.control.presenceNeedsResync = true
   }
 
@@ -171,9 +171,9 @@ export class PresenceFeed {
   }
 
   /** Sets `line` to the client's state after an announce. Returns false without a valid passkey. */
-  private describe(account: Account, announce: Announce): boolean {
+  private describe(session: Session, announce: Announce): boolean {
     const { line, otherEndpoint } = this
-    const { lastLine } = account
+    const { lastLine } = session
     if (lastLine !== null) copyRecord(lastLine, line)
     else {
       const credential = findCredential(this.store, announce.passkey)
@@ -192,7 +192,7 @@ export class PresenceFeed {
     const isFirstAnnounce = lastLine === null && announce.event === 'started'
     const hasOneEndpoint =
       isFirstAnnounce || line.isWebPeer || this.store.clusterVersion < ROAMING_CLIENTS_VERSION
-    const other = hasOneEndpoint ? null : this.peers!.peerOf(account, !announce.isIpv6)
+    const other = hasOneEndpoint ? null : this.peers!.peerOf(session, !announce.isIpv6)
     line.hasOtherEndpoint = other !== null
     if (other === null) return true
     otherEndpoint.address = other.address
@@ -201,11 +201,11 @@ export class PresenceFeed {
   }
 
   /** True if `line` has nothing that the site does not know. */
-  private isLastLineOf(account: Account): boolean {
+  private isLastLineOf(session: Session): boolean {
     const { line, otherEndpoint, store } = this
-    if (account.lastLine === null || !isEqual(account.lastLine, line)) return false
+    if (session.lastLine === null || !isEqual(session.lastLine, line)) return false
     if (!line.hasOtherEndpoint) return true
-    const index = store.accounts.indexOf(account)
+    const index = store.sessions.indexOf(session)
     setChecksum(otherEndpoint, index)
     return isEqual(store.lastOtherEndpoints.peek(index), otherEndpoint)
   }
@@ -218,15 +218,15 @@ export class PresenceFeed {
     line.nextTransfer = store.transfers.length
   }
 
-  private storeLastLine(account: Account): void {
-    const { accounts, lastOtherEndpoints } = this.store
-    const index = accounts.indexOf(account)
+  private storeLastLine(session: Session): void {
+    const { sessions, lastOtherEndpoints } = this.store
+    const index = sessions.indexOf(session)
     if (this.line.hasOtherEndpoint) {
       setChecksum(this.otherEndpoint, index)
       copyRecord(this.otherEndpoint, lastOtherEndpoints.editAt(index))
     }
     setChecksum(this.line, index)
-    accounts.edit(account).lastLine = this.line
+    sessions.edit(session).lastLine = this.line
   }
 }
 

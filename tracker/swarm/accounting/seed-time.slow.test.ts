@@ -13,7 +13,7 @@ import { Announcer } from '../queries/announce.ts'
 import { FROZEN_FLAG } from '../slots/ring/routes.ts'
 import { exportSlots, importChunk } from '../slots/slot-data.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
-import { ACCOUNTS_CHUNK_MARKER } from '../snapshot/restore-chunks.ts'
+import { SESSIONS_CHUNK_MARKER } from '../snapshot/restore-chunks.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
@@ -27,7 +27,7 @@ const RUNS_PER_CLIENT = 4
 const [INTERVAL_SECONDS, MAX_INTERVAL_SECONDS] = [60, 120]
 /** The longest silence that always counts as seed time. */
 const LIFETIME_SECONDS = 2 * MAX_INTERVAL_SECONDS
-/** After this silence, the peer has expired and its account is closed. */
+/** After this silence, the peer has expired and its session is closed. */
 const EXPIRY_SECONDS = LIFETIME_SECONDS + 130
 const REPLACEMENTS_PER_HOUR = 3
 /** A refresh is stored as a time bucket. */
@@ -214,8 +214,8 @@ const FAULTS: Record<string, Fault> = {
       const restored = chunks.flatMap(({ kind, words }) =>
         kind === 'swarms'
           ? [words]
-          : kind === 'accounts'
-            ? [Int32Array.of(ACCOUNTS_CHUNK_MARKER, ...words)]
+          : kind === 'sessions'
+            ? [Int32Array.of(SESSIONS_CHUNK_MARKER, ...words)]
             : [],
       )
       replaceSwarms(site.applier.tableWriter, () => restored)

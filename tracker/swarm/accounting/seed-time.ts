@@ -2,91 +2,91 @@
 // the next one. Only the state machine uses it.
 //
 // An idle seeder's announces are refreshes, which only renew the time bucket of its peer. The sweep over the
-// accounts notes each of them in the client's session. That time is *pending* until the client's next
-// committed announce, or until its account expires. It needs no commit and no line in the feed of its own.
+// sessions notes each of them in the client's run. That time is *pending* until the client's next
+// committed announce, or until its session expires. It needs no commit and no line in the feed of its own.
 // A browser has no such refreshes, and is credited only by its commits.
 //
-// One session of a client holds the time up to which it is counted. A second address family, the second swarm
+// One run of a client holds the time up to which it is counted. A second address family, the second swarm
 // of a hybrid torrent and a repeated announce therefore add nothing.
 
 import { findCredential } from '../credentials/credentials.ts'
-import { type Account, MAX_PENDING_SEED_SECONDS, SESSION_KEY } from '../records/accounting.ts'
+import { MAX_PENDING_SEED_SECONDS, RUN_KEY, type Session } from '../records/accounting.ts'
 import type { ReadonlyWords } from '../records/record.ts'
 import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
-import type { AccountPeers } from './account-peers.ts'
 import type { TransferFeed } from './feed.ts'
 import { v1InfoHashOf } from './hybrid-pairs.ts'
-import { type Credit, hasKeyAndTotalsOf, isActive, type Report, type Session } from './sessions.ts'
+import { type Credit, hasKeyAndTotalsOf, isActive, type Report, type Run } from './runs.ts'
+import type { SessionPeers } from './session-peers.ts'
 
 /** A peer expires this many maximum intervals after its last announce. */
 export const PEER_LIFETIME_INTERVALS = 2
-/** The sweeps may take this long to remove an expired peer and to close its account. */
+/** The sweeps may take this long to remove an expired peer and to close its session. */
 const SWEEP_DELAY_SECONDS = 120
 
 export class SeedTime {
   private readonly store: Store
-  private readonly peers: AccountPeers
+  private readonly peers: SessionPeers
   private readonly feed: TransferFeed
-  private readonly sessionKey = SESSION_KEY.create()
+  private readonly runKey = RUN_KEY.create()
 
-  constructor(store: Store, peers: AccountPeers, feed: TransferFeed) {
+  constructor(store: Store, peers: SessionPeers, feed: TransferFeed) {
     this.store = store
     this.peers = peers
     this.feed = feed
   }
 
   /** Adds the time up to the client's last refresh to its pending time. Returns false if it has no seeder. */
-  noteRefresh(account: Account): boolean {
+  noteRefresh(session: Session): boolean {
     const { store } = this
-    const ageBuckets = this.peers.seederAgeOf(account)
+    const ageBuckets = this.peers.seederAgeOf(session)
     if (ageBuckets === null) return false
-    if (ageBuckets >= store.bucketsSince(account.notedBucket) || !this.peers.isServed(account)) return true
-    store.accounts.edit(account).notedBucket = store.currentTimeBucket - ageBuckets
+    if (ageBuckets >= store.bucketsSince(session.notedBucket) || !this.peers.isServed(session)) return true
+    store.sessions.edit(session).notedBucket = store.currentTimeBucket - ageBuckets
     // The start of the bucket is never later than the refresh.
     const refreshedAt = ((Math.floor(store.timeMs / TIME_BUCKET_MS) - ageBuckets) * TIME_BUCKET_MS) / 1000
-    if (store.control.passkeys !== 'off') this.extendSeeding(account, refreshedAt)
+    if (store.control.passkeys !== 'off') this.extendSeeding(session, refreshedAt)
     return true
   }
 
-  private extendSeeding(account: Account, refreshedAt: number): void {
-    const sessions = this.sessionsOf(account)
-    if (sessions.some(({ seenAt }) => seenAt >= refreshedAt)) return
-    const session = sessions.find(isSeeding)
+  private extendSeeding(session: Session, refreshedAt: number): void {
+    const runs = this.runsOf(session)
+    if (runs.some(({ seenAt }) => seenAt >= refreshedAt)) return
+    const run = runs.find(isSeeding)
     // A rollback has ended the seeding, or the client has left one swarm of a hybrid torrent.
-    if (session === undefined) return void beginSeeding(sessions, this.store.timeSeconds)
-    const seconds = seedSecondsUntil(this.store, session, refreshedAt)
+    if (run === undefined) return void beginSeeding(runs, this.store.timeSeconds)
+    const seconds = seedSecondsUntil(this.store, run, refreshedAt)
     const fits = seconds <= MAX_PENDING_SEED_SECONDS
-    session.seenAt = refreshedAt
-    session.pendingSeedSeconds = fits ? seconds : 0
-    if (!fits) this.appendTransfer(account, seconds)
+    run.seenAt = refreshedAt
+    run.pendingSeedSeconds = fits ? seconds : 0
+    if (!fits) this.appendTransfer(session, seconds)
   }
 
   /** Ends the seeding of a client that has left without an announce. Returns the seconds to credit. */
-  end(account: Account): number {
-    return endSeeding(this.store, this.sessionsOf(account).find(isSeeding), null)
+  end(session: Session): number {
+    return endSeeding(this.store, this.runsOf(session).find(isSeeding), null)
   }
 
   /** Credits seed time that no announce carries. */
-  appendTransfer(account: Account, seedSeconds: number): void {
-    const credential = findCredential(this.store, account.passkey)
+  appendTransfer(session: Session, seedSeconds: number): void {
+    const credential = findCredential(this.store, session.passkey)
     if (seedSeconds > 0 && credential?.kind === 'passkey')
-      this.feed.append(credential, this.sessionInfoHashOf(account), seedTimeCredit(seedSeconds))
+      this.feed.append(credential, this.runInfoHashOf(session), seedTimeCredit(seedSeconds))
   }
 
   /** Returns none for a revoked passkey, which gets no more credits. */
-  private sessionsOf(account: Account): Session[] {
-    const { sessions } = this.store
-    const key = this.sessionKey
-    if (findCredential(this.store, account.passkey) === null) return []
-    key.passkey = account.passkey
-    key.infoHash = this.sessionInfoHashOf(account)
-    key.peerIdHash = account.peerIdHash
-    return sessions.findAll(key).map((session) => sessions.edit(session))
+  private runsOf(session: Session): Run[] {
+    const { runs } = this.store
+    const key = this.runKey
+    if (findCredential(this.store, session.passkey) === null) return []
+    key.passkey = session.passkey
+    key.infoHash = this.runInfoHashOf(session)
+    key.peerIdHash = session.peerIdHash
+    return runs.findAll(key).map((run) => runs.edit(run))
   }
 
-  private sessionInfoHashOf({ infoHash }: Account): ReadonlyWords {
+  private runInfoHashOf({ infoHash }: Session): ReadonlyWords {
     return v1InfoHashOf(this.store, infoHash, 0) ?? infoHash
   }
 }
@@ -100,21 +100,21 @@ export function continuesSeeding({ event, left }: Report): boolean {
 }
 
 /** True if a seeder's `started` is no restart. libtorrent sends one when its address changes. */
-export function seedsAfterMove(store: Store, seeding: Session | undefined, report: Report): boolean {
+export function seedsAfterMove(store: Store, seeding: Run | undefined, report: Report): boolean {
   if (seeding === undefined || store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
   return report.left === 0 && hasKeyAndTotalsOf(seeding, report)
 }
 
-export function isSeeding(session: Session): boolean {
-  return session.isSeeding
+export function isSeeding(run: Run): boolean {
+  return run.isSeeding
 }
 
-/** Starts to count in one of a client's sessions. None of them may be seeding. */
-export function beginSeeding(sessions: readonly Session[], now: number): void {
-  // An ended session is dropped sooner, and its pending time with it.
-  let latest = sessions.at(-1)
-  for (const session of sessions)
-    if (isActive(session) && (!isActive(latest!) || session.seenAt > latest!.seenAt)) latest = session
+/** Starts to count in one of a client's runs. None of them may be seeding. */
+export function beginSeeding(runs: readonly Run[], now: number): void {
+  // An ended run is dropped sooner, and its pending time with it.
+  let latest = runs.at(-1)
+  for (const run of runs)
+    if (isActive(run) && (!isActive(latest!) || run.seenAt > latest!.seenAt)) latest = run
   if (latest === undefined) return
   latest.isSeeding = true
   latest.seenAt = now
@@ -124,26 +124,22 @@ export function beginSeeding(sessions: readonly Session[], now: number): void {
  * Stops counting, and returns the seconds to credit. They include the time up to `seededUntil`, or else end
  * at the last noted announce.
  */
-export function endSeeding(store: Store, session: Session | undefined, seededUntil: number | null): number {
-  if (session === undefined) return 0
-  const seconds = seedSecondsUntil(store, session, seededUntil ?? session.seenAt)
-  session.isSeeding = false
-  session.pendingSeedSeconds = 0
+export function endSeeding(store: Store, run: Run | undefined, seededUntil: number | null): number {
+  if (run === undefined) return 0
+  const seconds = seedSecondsUntil(store, run, seededUntil ?? run.seenAt)
+  run.isSeeding = false
+  run.pendingSeedSeconds = 0
   return seconds
 }
 
 /**
- * Call for a session from another cluster, whose clock showed `exportedAt`. The client's peer keeps its age
+ * Call for a run from another cluster, whose clock showed `exportedAt`. The client's peer keeps its age
  * in time buckets, which may begin later here. The client must not be credited with that difference.
  */
-export function alignSeedingWithImportedPeer(
-  { timeSeconds }: Store,
-  session: Session,
-  exportedAt: number,
-): void {
+export function alignSeedingWithImportedPeer({ timeSeconds }: Store, run: Run, exportedAt: number): void {
   const bucketSeconds = TIME_BUCKET_MS / 1000
   const delay = (exportedAt % bucketSeconds) - (timeSeconds % bucketSeconds)
-  if (session.isSeeding && delay > 0) session.seenAt = Math.min(timeSeconds, session.seenAt + delay)
+  if (run.isSeeding && delay > 0) run.seenAt = Math.min(timeSeconds, run.seenAt + delay)
 }
 
 export function seedTimeCredit(seedSeconds: number): Credit {
@@ -156,8 +152,8 @@ export function longestIntervalSecondsOf({ control }: Store): number {
 }
 
 /** A silence after which the peer would have expired does not count, even if a restore has kept the peer. */
-function seedSecondsUntil(store: Store, session: Session, time: number): number {
-  const gap = time - session.seenAt
+function seedSecondsUntil(store: Store, run: Run, time: number): number {
+  const gap = time - run.seenAt
   const maxGap = PEER_LIFETIME_INTERVALS * longestIntervalSecondsOf(store) + SWEEP_DELAY_SECONDS
-  return session.pendingSeedSeconds + (gap > 0 && gap <= maxGap ? gap : 0)
+  return run.pendingSeedSeconds + (gap > 0 && gap <= maxGap ? gap : 0)
 }

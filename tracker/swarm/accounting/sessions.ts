@@ -1,451 +1,212 @@
-// Decides how many bytes an announce adds to a user's totals (docs/decisions/0033-accounting-by-session.md).
-// This module is pure; ledger.ts stores the sessions.
+// Opens, renews and closes sessions. Only the state machine uses it.
 //
-// A session is one run of a client on one torrent. Its totals start at zero and grow until `stopped` (BEP 3).
-// Announces may be lost, duplicated, and reordered by up to MAX_DELAY_SECONDS, and `started` may repeat a
-// running session's totals. Announces carry no session ID, so a sequence of them can have several
-// explanations. These rules credit the explanation with the fewest bytes.
-//
-// A `started` without totals may be a duplicate, or may begin another session. Until later totals decide
-// that, the running session notes it as a *spare start*.
+// A swarm has one peer per address and port, but several users can have the same ones: libtorrent announces
+// port 1 through a proxy. Each announce then *displaces* the previous client, which keeps its session for as
+// long as its peer would have stayed.
 
-import type { SESSION_STATE } from '../records/accounting.ts'
-import type { Values } from '../records/record.ts'
+import { peekCredential } from '../credentials/credentials.ts'
+import { EXPORTED_SESSION, SESSION, type Session } from '../records/accounting.ts'
+import type { CredentialRecord } from '../records/credential.ts'
+import { type EditableViewOf, type ReadonlyWords, type ViewOf, wordsOf } from '../records/record.ts'
+import { isWebPeer, networkPortOf } from '../table/change.ts'
+import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
+import { TIME_BUCKET_MS } from '../table/layout.ts'
+import type { Store } from '../table/store.ts'
+import type { Announce } from './announce.ts'
+import { hasRoomForPasskey, recentCapacityOf } from './capacity.ts'
+import type { PresenceFeed } from './presence.ts'
+import { longestIntervalSecondsOf, PEER_LIFETIME_INTERVALS, type SeedTime } from './seed-time.ts'
+import { idleBucketsOf, SessionFinder } from './session-finder.ts'
+import type { SessionPeers } from './session-peers.ts'
 
-/** Maximum time by which an announce may be delayed. A UDP connection ID is valid for as long (BEP 15). */
-export const MAX_DELAY_SECONDS = 120
-/** Maximum number of stored sessions of one peer ID in one torrent. */
-const MAX_SESSIONS_PER_PEER_ID = 32
-const MAX_SPARE_STARTS = 15
-/** Replaces the keys of a client that announces both with and without one. */
-const SHARED_KEY = 0x5bd1e995
-/** Maximum time between the IPv4 and the IPv6 `started` of a client that uses a key per address family. */
-export const DUAL_STACK_START_SECONDS = 2
-/** Bytes per second on a 100 Gbit/s link. Faster growth of a total is ignored. */
-const MAX_BYTES_PER_SECOND = 12.5e9
-/** Added to the time between two announces when their transfer rate is checked. */
-const RATE_CHECK_MARGIN_SECONDS = 32
-/** The assumed age of a session whose previous announce is unknown, for the check of its transfer rate. */
-const UNKNOWN_SESSION_AGE_SECONDS = 7200
-/**
- * libtorrent subtracts pieces that fail their hash check. `downloaded` may fall to this fraction that way.
- */
-const MIN_FRACTION_AFTER_HASH_FAILURES = 7 / 8
+/** Selects records by the info_hash at words[at]. */
+export type InfoHashFilter = (words: ReadonlyWords, at: number) => boolean
 
-export type ByteTotals = { downloaded: number; uploaded: number }
+export class Sessions {
+  private readonly store: Store
+  private readonly table: Store['sessions']
+  private readonly finder: SessionFinder
+  private readonly peers: SessionPeers
+  private readonly presence: PresenceFeed
+  private readonly seedTime: SeedTime
+  private readonly exported = EXPORTED_SESSION.create()
 
-/** One announce, reduced to what accounting needs. */
-export type Report = Readonly<ByteTotals> & {
-  readonly event: 'none' | 'started' | 'completed' | 'stopped'
-  readonly left: number
-  /** The announce's `key` parameter, or 0 if it has none. */
-  readonly key: number
-  /** A nonzero hash of the address and port. */
-  readonly endpoint: number
-  readonly isIpv6: boolean
-  /** Cluster time in seconds. */
-  readonly now: number
-}
-
-/** records/accounting.ts explains the fields. */
-export type Session = Values<typeof SESSION_STATE.fields>
-
-/** What one announce adds to a user's statistics for a torrent. */
-export type Credit = ByteTotals & {
-  /** The rules here leave it at 0, and seed-time.ts decides it. */
-  seedSeconds: number
-  completed: boolean
-  /** Why reported bytes were ignored, or null. A `stale` report is covered by a later one. */
-  ignoredBecause: 'stale' | 'implausible' | 'full' | 'too many sessions' | null
-  /**
-   * True if its session was rolled back, so that the feed may have delivered all but its seed time before.
-   */
-  mayBeDelivered?: boolean
-}
-
-export type SessionContext = {
-  /** A session with all fields zero, which is used if the report opens one. */
-  readonly blankSession: Session
-  /** Returns false if there is no space for another session. */
-  readonly mayOpenSession: () => boolean
-  /** True if an unfinished session of this client may have been dropped after its bytes were credited. */
-  readonly mayHaveBeenForgotten: boolean
-}
-
-/**
- * Applies a report to the sessions of one passkey, torrent and peer ID, and returns its credit. It modifies
- * the sessions, and may add one to the array or remove one from it.
- */
-export function applyReport(sessions: Session[], report: Report, context: SessionContext): Credit {
-  return new SessionUpdate(sessions, unifyKeys(sessions, report), context).apply()
-}
-
-/**
- * Returns the report to apply. A client may send its key to only some URLs of a tracker. Keys then cannot
- * tell its sessions apart, so the report and the sessions all get the same one.
- */
-function unifyKeys(sessions: Session[], report: Report): Report {
-  const conflicts = (key: number, endpoint: number): boolean =>
-    endpoint !== 0 && (key === SHARED_KEY || (key === 0) !== (report.key === 0))
-  const hasConflict = sessions.some(
-    ({ ipv4Key, ipv4Endpoint, ipv6Key, ipv6Endpoint }) =>
-      conflicts(ipv4Key, ipv4Endpoint) || conflicts(ipv6Key, ipv6Endpoint),
-  )
-  if (!hasConflict) return report
-  for (const session of sessions) session.ipv4Key = session.ipv6Key = SHARED_KEY
-  return { ...report, key: SHARED_KEY }
-}
-
-const NO_BYTES: Readonly<ByteTotals> = { downloaded: 0, uploaded: 0 }
-const TOTALS = ['downloaded', 'uploaded'] as const
-
-export function isActive(session: Session): boolean {
-  return !session.isStopped && !session.isSuperseded
-}
-
-/** True if a report has the session's key, or none like the session, and at least its totals. */
-export function hasKeyAndTotalsOf(session: Session, report: Report): boolean {
-  const keys = [
-    ...(session.ipv4Endpoint === 0 ? [] : [session.ipv4Key]),
-    ...(session.ipv6Endpoint === 0 ? [] : [session.ipv6Key]),
-  ]
-  return (keys.includes(report.key) || keys.includes(SHARED_KEY)) && isAtMost(session, report)
-}
-
-function isAtMost(a: ByteTotals, b: ByteTotals): boolean {
-  return a.downloaded <= b.downloaded && a.uploaded <= b.uploaded
-}
-
-function isEqual(a: ByteTotals, b: ByteTotals): boolean {
-  return isAtMost(a, b) && isAtMost(b, a)
-}
-
-function isZero(totals: ByteTotals): boolean {
-  return isAtMost(totals, NO_BYTES)
-}
-
-function byMostBytes(a: ByteTotals, b: ByteTotals): number {
-  return b.downloaded + b.uploaded - a.downloaded - a.uploaded
-}
-
-class SessionUpdate {
-  private readonly sessions: Session[]
-  private readonly report: Report
-  private readonly context: SessionContext
-  private readonly credit: Credit = {
-    downloaded: 0,
-    uploaded: 0,
-    seedSeconds: 0,
-    completed: false,
-    ignoredBecause: null,
+  constructor(store: Store, peers: SessionPeers, presence: PresenceFeed, seedTime: SeedTime) {
+    this.store = store
+    this.table = store.sessions
+    this.finder = new SessionFinder(store)
+    this.peers = peers
+    this.presence = presence
+    this.seedTime = seedTime
   }
 
-  constructor(sessions: Session[], report: Report, context: SessionContext) {
-    this.sessions = sessions
-    this.report = report
-    this.context = context
+  find({ passkey, infoHash, peerIdHash }: Client): Session | null {
+    const index = this.finder.findIndex(passkey, infoHash, 0, peerIdHash)
+    return index < 0 ? null : this.table.read(index)
   }
 
-  apply(): Credit {
-    const { sessions, report, credit } = this
-    const isFirstAnnounce = report.event === 'started' && isZero(report)
-    const own = isFirstAnnounce ? [] : this.sessionsOfClient()
-    const isCompletion =
-      report.left === 0 &&
-      (report.event === 'completed' || own.some((session) => isActive(session) && session.left > 0)) &&
-      !own.some((session) => session.hasCompleted)
-    if (isFirstAnnounce) this.applyFirstAnnounce()
-    else this.applyTotals(own)
-    if (isCompletion && sessions.length > 0) {
-      credit.completed = true
-      for (const session of this.sessionsOfClient()) session.hasCompleted = true
-    }
-    return credit
+  /** Returns null if the table is full, or if the passkey holds its share of all sessions. */
+  open(announce: Announce, credential: CredentialRecord): Session | null {
+    return hasRoomForPasskey(recentCapacityOf(this.store), this.table.state.count, credential.peers)
+      ? this.insert(announce)
+      : null
+  }
+
+  /** Records a committed announce. A `totalsHash` of 0 makes the front ends commit the next one too. */
+  renew(session: Session, announce: Announce, credential: CredentialRecord, totalsHash: number): void {
+    const renewed = this.table.edit(session)
+    renewed.totalsHash = totalsHash
+    renewed.renewedBucket = renewed.notedBucket = this.store.currentTimeBucket
+    renewed.resetCount = credential.resetCount
+    renewed.isDisplaced = false
+    // A client that also announces as a browser must keep the endpoint that finds that peer.
+    if (isWebPeer(announce.header)) renewed.isWebPeer = true
+    else if (session.isWebPeer || this.store.clusterVersion < ROAMING_CLIENTS_VERSION) return
+    announce.copyAddress(renewed.memory.words, renewed.offset + SESSION.offsets.address)
+    renewed.port = networkPortOf(announce.header)
+  }
+
+  /** Keeps the session of a client whose peer goes to another client. */
+  displace(session: Session): void {
+    const { store } = this
+    const displaced = this.table.edit(session)
+    displaced.isDisplaced = true
+    const silentBuckets = Math.min(this.silentBucketsOf(session), store.bucketsSince(session.notedBucket))
+    displaced.notedBucket = store.currentTimeBucket - silentBuckets
+  }
+
+  /** True if the client has a peer, or was displaced and is not yet due to expire. */
+  isPresent(session: Session): boolean {
+    const { store, peers } = this
+    if (peers.isInSwarm(session)) return true
+    if (store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
+    // Without peer details, a peer does not lead to its session, so the displacement is noticed only now.
+    if (!store.limits.details && !session.isWebPeer && peers.isEndpointTaken(session)) this.displace(session)
+    const lifetimeMs = PEER_LIFETIME_INTERVALS * longestIntervalSecondsOf(store) * 1000
+    return session.isDisplaced && this.silentBucketsOf(session) <= Math.ceil(lifetimeMs / TIME_BUCKET_MS)
+  }
+
+  /** Returns the number of time buckets since the client's last announce. */
+  silentBucketsOf(session: Session): number {
+    const ages = [false, true].flatMap((isIpv6) => this.peers.peerOf(session, isIpv6)?.ageBuckets ?? [])
+    return ages.length > 0 ? Math.min(...ages) : this.store.bucketsSince(session.notedBucket)
+  }
+
+  /** Removes the peers of a client that has not announced `stopped`. */
+  evict(session: Session): void {
+    this.seedTime.noteRefresh(session)
+    this.peers.evict(session)
+  }
+
+  /** Closes the session of a client that has left without an announce. Returns true if it had seed time. */
+  expire(session: Session): boolean {
+    const seedSeconds = this.seedTime.end(session)
+    this.presence.recordExpiry(session, seedSeconds > 0)
+    this.seedTime.appendTransfer(session, seedSeconds)
+    this.close(session)
+    return seedSeconds > 0
+  }
+
+  close(session: Session): void {
+    this.addToPeerCount(session.passkey, -1)
+    this.table.remove(session)
+  }
+
+  /** Gives a session the key that suits its passkey's current peer limit. */
+  updateKey(session: Session, { maxPeers }: CredentialRecord): void {
+    const peerIdHashOrZero = maxPeers === 0 ? session.peerIdHash : 0
+    if (session.peerIdHashOrZero !== peerIdHashOrZero)
+      this.table.changeKey(session, (changed) => (changed.peerIdHashOrZero = peerIdHashOrZero))
   }
 
   /**
-   * Returns the sessions that the report may belong to. The key tells apart two machines with one peer ID.
-   * aria2 changes its key with every announce, so the endpoint is tried next. A client may also change both.
+   * Returns the session with this index as an EXPORTED_SESSION, which is valid until the next call. Returns
+   * null if the session is free or not selected.
    */
-  private sessionsOfClient(): Session[] {
-    const { sessions } = this
-    const byKey = sessions.filter((session) => this.hasKey(session))
-    if (byKey.some((session) => isActive(session) || this.awaitsStop(session))) return byKey
-    if (sessions.some((session) => this.isOwnerUncertain(session))) return [...sessions]
-    if (!sessions.some((session) => isActive(session) && this.hasEndpoint(session))) return [...sessions]
-    return sessions.filter((session) => this.isKnownTo(session) || this.endpointOf(session) === 0)
+  exportSession(index: number, isSelected: InfoHashFilter): Int32Array | null {
+    const { exported } = this
+    const session = this.table.read(index)
+    if (!this.table.isInUse(session) || !isSelected(session.infoHash, 0)) return null
+    copyExportedFields(session, exported)
+    exported.isDisplaced = session.isDisplaced
+    exported.idleBuckets = idleBucketsOf(this.store, session)
+    exported.notedAge = this.store.bucketsSince(session.notedBucket)
+    return wordsOf(exported)
   }
 
-  /** Applies a `started` without totals. It begins a session, or is a late or repeated copy. */
-  private applyFirstAnnounce(): void {
-    const { sessions, report } = this
-    const own = sessions.filter((session) => this.isKnownTo(session) || this.isOwnerUncertain(session))
-    for (const session of own) this.creditBytesBeforeBaseline(session)
-    const active = own.filter(isActive)
-    const related = own.some((session) => this.hasKey(session))
-      ? own
-      : [...own, ...sessions.filter((session) => this.mayBeOtherFamilyOf(session))]
-    const isRestart = related.every((session) => isZero(session) || this.isStartAfter(session))
-    const running = related.find(
-      (session) => isActive(session) && (isZero(session) || !isRestart) && !this.isKeyReplaced(session),
-    )
-    if (running !== undefined) this.addSpareStart(running)
-    else if (this.open(NO_BYTES) === null) return
-    if (!isRestart) return
-    for (const session of active) {
-      if (isZero(session) || !this.isKnownTo(session)) continue
-      session.isSuperseded = true
-      session.changedAt = report.now
-      session.left = report.left
+  /** Stores exported sessions, except for clients that have one. Returns false if they do not fit. */
+  importSessions(sessions: readonly ViewOf<typeof EXPORTED_SESSION>[]): boolean {
+    for (const exported of sessions) {
+      const known = this.find(exported)
+      const session = known === null ? this.insert(exported) : this.table.edit(known)
+      if (session === null) return false
+      // An imported peer keeps its age too, so the sweep still notes a refresh from around the export.
+      session.notedBucket = this.store.currentTimeBucket - exported.notedAge
+      if (known !== null) continue
+      copyExportedFields(exported, session)
+      session.isDisplaced = exported.isDisplaced && this.store.clusterVersion >= ROAMING_CLIENTS_VERSION
+      session.renewedBucket = this.store.currentTimeBucket - exported.idleBuckets
+      const announce = this.presence.isOn ? this.peers.lastAnnounceOf(session) : null
+      if (announce !== null) this.presence.adopt(session, announce)
+    }
+    return true
+  }
+
+  /** Closes the selected sessions with an index from `first` up to `end`. They go on at another shard. */
+  deleteSessions(first: number, end: number, isSelected: InfoHashFilter): void {
+    for (const session of this.table.recordsInUse(first, end)) {
+      if (!isSelected(session.infoHash, 0)) continue
+      this.presence.forget(session)
+      this.close(session)
     }
   }
 
-  private creditBytesBeforeBaseline(session: Session): void {
-    if (this.isRecent(session.startedAt))
-      for (const total of TOTALS)
-        if (this.isPlausible(session.uncredited[total], UNKNOWN_SESSION_AGE_SECONDS))
-          this.credit[total] += session.uncredited[total]
-    session.uncredited = NO_BYTES
-  }
-
-  private addSpareStart(session: Session): void {
-    const { report } = this
-    const isNewFamily = this.endpointOf(session) === 0
-    // A dual-stack client sends `started` once per address family.
-    if (!isNewFamily || !this.hasKey(session)) {
-      session.spareStarts = Math.min(MAX_SPARE_STARTS, session.spareStarts + 1)
-      session.startedAt = report.now
-      session.uncredited = NO_BYTES
+  /** Brings the sessions in line with the stored peers, after a restore has replaced those. */
+  adoptRestoredPeers(): void {
+    const { presence, peers } = this
+    for (const session of this.table.recordsInUse()) {
+      // A restored peer keeps its age and not its time, so its time bucket is later than its last announce.
+      this.table.edit(session).notedBucket = this.store.currentTimeBucket
+      if (!presence.isOn && session.lastLine === null) continue
+      const announce = peers.lastAnnounceOf(session)
+      // A restore keeps the connected browsers and the displaced clients.
+      if (announce === null && this.isPresent(session)) continue
+      if (announce !== null && presence.isOn) presence.adopt(session, announce)
+      else presence.forget(session)
     }
-    if (isNewFamily && (this.hasKey(session) || this.mayBeOtherFamilyOf(session))) {
-      if (!this.hasKey(session)) session.hasUncertainOwner = true
-      this.recordSender(session)
-    }
-    if (!isZero(session)) return
-    session.left = report.left
-    session.seenAt = report.now
+    presence.requestResync()
   }
 
-  /** Applies any other announce to `own`, the sessions that it may belong to. */
-  private applyTotals(own: Session[]): void {
-    const { report } = this
-    const same = own.filter((session) => isEqual(session, report))
-    // A client that keeps its totals while it is paused resumes with exactly the totals of its `stopped`.
-    if (report.event === 'started') for (const session of same) session.isStopped = false
-    const isRepeat = report.event !== 'stopped' && same.some(isActive)
-    // Transmission retries `stopped` for minutes. Without a newer session, such a retry is recognized at any
-    // age.
-    const isRetry = same.length > 0 && !own.some(isActive) && same.every((session) => session.isStopped)
-    if (isRetry || (!isRepeat && own.some((session) => this.mayBeDelayedFrom(session)))) {
-      this.credit.ignoredBecause = 'stale'
-      return
-    }
-    const candidates = own.filter((session) => isAtMost(session, report) && this.mayContinue(session, own))
-    const mayBeForgottenClient =
-      this.context.mayHaveBeenForgotten && !own.some((session) => this.isKnownTo(session))
-    const session = candidates.length > 0 ? highestOf(candidates) : this.openWithoutFirstAnnounce(own)
-    if (candidates.length > 0 ? session!.isRolledBack : own.some(({ isRolledBack }) => isRolledBack))
-      this.credit.mayBeDelivered = true
-    if (session !== null) this.advance(session, candidates.length === 0)
-    if (mayBeForgottenClient) Object.assign(this.credit, NO_BYTES)
-  }
-
-  /**
-   * True if the report may be an older or repeated announce of the session, so that it proves no new bytes.
-   */
-  private mayBeDelayedFrom(session: Session): boolean {
-    const { report } = this
-    if (report.event === 'stopped')
-      return session.isStopped && isEqual(report, session) && !this.isSentAfter(session)
-    if (isEqual(report, session)) return this.isRecent(session.changedAt)
-    return (
-      !this.isSentAfter(session) &&
-      (isAtMost(report, session) || (session.isSuperseded && isAtMost(session, report)))
-    )
-  }
-
-  /**
-   * True if the session can still receive this report. A superseded session can receive its late `stopped`.
-   * It also resumes if its own key or endpoint reports again, because a second machine may have superseded
-   * it.
-   */
-  private mayContinue(session: Session, own: Session[]): boolean {
-    if (!session.isSuperseded) return !session.isStopped
-    if (!this.isSentAfter(session)) return true
-    if (this.hasKey(session) && own.every((other) => other === session || !this.hasKey(other))) return true
-    return this.hasEndpoint(session) && !own.some((other) => isActive(other) && this.hasEndpoint(other))
-  }
-
-  /**
-   * Opens a session for a report that continues none. It counts from zero if a spare start accounts for it.
-   * Otherwise the report's totals may have been credited before, so they only set the baseline.
-   */
-  private openWithoutFirstAnnounce(own: Session[]): Session | null {
-    const { report } = this
-    const isHashFailure = own.some(
-      (session) =>
-        isActive(session) &&
-        session.hasProgressed &&
-        report.uploaded >= session.uploaded &&
-        report.downloaded >= session.downloaded * MIN_FRACTION_AFTER_HASH_FAILURES,
-    )
-    if (isHashFailure) return this.open(report)
-    const resumed = own.filter((session) => session.isStopped && isAtMost(session, report)).sort(byMostBytes)
-    const spare = own.find((session) => session.spareStarts > 0)
-    // A client that keeps its totals may resume without `started`. Its spare start was then a duplicate.
-    if (spare !== undefined && resumed.length === 0) {
-      spare.spareStarts--
-      const session = this.open(NO_BYTES)
-      if (session !== null) session.hasUncertainOwner = spare.hasUncertainOwner || !this.isKnownTo(spare)
-      return session
-    }
-    // Higher totals after `stopped` are new bytes, whether or not the client has reset its totals.
-    const isAboveAll = own.every((session) => isAtMost(session, report))
-    const session = this.open((isAboveAll ? resumed[0] : undefined) ?? report)
+  private insert({ passkey, infoHash, peerIdHash }: Client) {
+    const session = this.table.insert(this.finder.keyFor(passkey, infoHash, 0, peerIdHash))
     if (session === null) return null
-    session.hasUncertainOwner = true
-    if (!this.context.mayHaveBeenForgotten)
-      session.uncredited = { downloaded: session.downloaded, uploaded: session.uploaded }
+    session.peerIdHash = peerIdHash
+    session.notedBucket = this.store.currentTimeBucket
+    this.addToPeerCount(passkey, 1)
     return session
   }
 
-  /** Adds a session that continues from `baseline`, or returns null if there is no space. */
-  private open(baseline: ByteTotals): Session | null {
-    const { sessions } = this
-    const session = this.context.blankSession
-    const isAtLimit = sessions.length >= MAX_SESSIONS_PER_PEER_ID
-    if (isAtLimit || !this.context.mayOpenSession()) {
-      const ended = sessions.find((other) => !isActive(other) && !this.isRecent(other.changedAt))
-      if (ended === undefined) {
-        this.credit.ignoredBecause = isAtLimit ? 'too many sessions' : 'full'
-        return null
-      }
-      sessions.splice(sessions.indexOf(ended), 1)
-      // The ended session goes early, and a repeat of its completion must still not count.
-      session.isInScrape = ended.isInScrape
-      session.isInV2Scrape = ended.isInV2Scrape
-    }
-    session.downloaded = baseline.downloaded
-    session.uploaded = baseline.uploaded
-    session.left = this.report.left
-    session.startedAt = session.changedAt = session.seenAt = this.report.now
-    this.recordSender(session)
-    sessions.push(session)
-    return session
-  }
-
-  /** Credits the growth of the session's totals. */
-  private advance(session: Session, isNew: boolean): void {
-    const { report, credit } = this
-    const gap = report.now - session.seenAt
-    for (const total of TOTALS) {
-      const growth = report[total] - session[total]
-      if (growth === 0 || !this.isPlausible(growth, isNew ? UNKNOWN_SESSION_AGE_SECONDS : gap)) continue
-      credit[total] += growth
-      session[total] = report[total]
-      session.changedAt = report.now
-    }
-    if (credit.downloaded > 0 && report.left < session.left) session.hasProgressed = true
-    if (credit.ignoredBecause === null) session.isRolledBack = false
-    session.left = Math.min(session.left, report.left)
-    session.seenAt = report.now
-    // The session is still running, so its spare starts were duplicates.
-    if (report.event === 'started' || !this.isRecent(session.startedAt)) session.spareStarts = 0
-    if (report.event === 'stopped') {
-      session.isStopped = true
-      session.changedAt = report.now
-    }
-    const isKnownClient = this.hasKey(session) || (report.key === 0 && this.hasEndpoint(session))
-    if (!isKnownClient) session.hasUncertainOwner = true
-    this.recordSender(session)
-  }
-
-  private recordSender(session: Session): void {
-    const { isIpv6, key, endpoint } = this.report
-    if (isIpv6) [session.ipv6Key, session.ipv6Endpoint] = [key, endpoint]
-    else [session.ipv4Key, session.ipv4Endpoint] = [key, endpoint]
-  }
-
-  private isPlausible(bytes: number, seconds: number): boolean {
-    if (bytes <= MAX_BYTES_PER_SECOND * (seconds + RATE_CHECK_MARGIN_SECONDS)) return true
-    this.credit.ignoredBecause = 'implausible'
-    return false
-  }
-
-  /** True if the report was certainly sent after the session's last change. */
-  private isSentAfter(session: Session): boolean {
-    return !this.isRecent(session.changedAt) || (session.hasProgressed && this.report.left < session.left)
-  }
-
-  /** True if a `started` without totals is certainly newer than the session's totals. */
-  private isStartAfter(session: Session): boolean {
-    return !this.isRecent(session.changedAt) || (session.hasProgressed && this.report.left <= session.left)
-  }
-
-  /** True if the client has chosen a new key at the session's endpoint, which marks a new session. */
-  private isKeyReplaced(session: Session): boolean {
-    return (
-      this.report.key !== 0 &&
-      !this.hasKey(session) &&
-      this.hasEndpoint(session) &&
-      !session.hasUncertainOwner
-    )
-  }
-
-  private isRecent(time: number): boolean {
-    return this.report.now - time <= MAX_DELAY_SECONDS
-  }
-
-  /**
-   * True if the report may come from the session's client over its other address family. A client should use
-   * one key for both (BEP 7). With two keys, it is recognized only if it starts in both families together.
-   */
-  private mayBeOtherFamilyOf(session: Session): boolean {
-    const { key, now } = this.report
-    return (
-      this.endpointOf(session) === 0 &&
-      (key === 0 || (isZero(session) && now - session.changedAt <= DUAL_STACK_START_SECONDS))
-    )
-  }
-
-  private awaitsStop(session: Session): boolean {
-    return session.isSuperseded && this.isRecent(session.changedAt)
-  }
-
-  private isOwnerUncertain(session: Session): boolean {
-    return session.hasUncertainOwner && (isActive(session) || this.isRecent(session.changedAt))
-  }
-
-  private isKnownTo(session: Session): boolean {
-    return this.hasKey(session) || this.hasEndpoint(session)
-  }
-
-  private hasKey(session: Session): boolean {
-    const { key } = this.report
-    return key !== 0 && (session.ipv4Key === key || session.ipv6Key === key)
-  }
-
-  private hasEndpoint(session: Session): boolean {
-    return this.endpointOf(session) === this.report.endpoint
-  }
-
-  /** Returns the session's endpoint in the report's address family, or 0 if it has none there. */
-  private endpointOf(session: Session): number {
-    return this.report.isIpv6 ? session.ipv6Endpoint : session.ipv4Endpoint
+  private addToPeerCount(passkey: number, change: number): void {
+    const credential = peekCredential(this.store, passkey)
+    if (credential !== null) this.store.credentials.edit(credential).peers += change
   }
 }
 
-/**
- * Returns the session to continue if a report may belong to any of `candidates`. It gives that session the
- * highest of each total by exchanging them, so that only the growth beyond all candidates is credited. The
- * other candidates stay active for the reports of their own clients.
- */
-function highestOf(candidates: Session[]): Session {
-  const highest = candidates.sort(byMostBytes)[0]!
-  for (const other of candidates) {
-    other.isSuperseded = false
-    for (const total of TOTALS)
-      if (other[total] > highest[total]) [other[total], highest[total]] = [highest[total], other[total]]
-  }
-  return highest
+/** What identifies a session. */
+export type Client = Pick<Session, 'passkey' | 'infoHash' | 'peerIdHash'>
+
+const EXPORTED_FIELDS = [
+  'passkey',
+  'infoHash',
+  'peerIdHash',
+  'totalsHash',
+  'isWebPeer',
+  'address',
+  'port',
+  'resetCount',
+] as const
+type ExportedFields = Pick<EditableViewOf<typeof EXPORTED_SESSION>, (typeof EXPORTED_FIELDS)[number]>
+
+function copyExportedFields(from: Readonly<ExportedFields>, to: ExportedFields): void {
+  for (const name of EXPORTED_FIELDS) Reflect.set(to, name, from[name])
 }

@@ -1,4 +1,4 @@
-// The share of one client in a resource whose slots cannot be taken back, such as accounting sessions. The
+// The share of one client in a resource whose slots cannot be taken back, such as accounting runs. The
 // share shrinks as the resource fills, so that a few clients cannot use it up.
 
 /**

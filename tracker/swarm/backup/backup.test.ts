@@ -126,6 +126,6 @@ test('bytes that are announced during a backup do not count twice after a restor
   }
   const restored = new TestSite(await restoredTable({ header, chunks }))
   restored.announce({ down })
-  // The two announces between the chunks of the totals and of the sessions are missing.
+  // The two announces between the chunks of the totals and of the runs are missing.
   assert.equal(restored.totalsOf().down, down - 2)
 })

@@ -68,7 +68,7 @@ export function backupHeaderOf(store: Store, index: number, hasCredentials: bool
 
 /**
  * Yields the chunks of a backup, and null after a step without one. The table may change whenever it yields.
- * The configuration is read at one time, and so is each swarm. Totals are read before sessions, so bytes that
+ * The configuration is read at one time, and so is each swarm. Totals are read before runs, so bytes that
  * are announced in between never count twice after a restore.
  */
 export function* exportBackup(table: TableWriter, hasCredentials: boolean): Generator<BackupChunk | null> {

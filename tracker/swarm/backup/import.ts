@@ -6,7 +6,7 @@ import { changeCredentials, removeCredential, writeCredential } from '../credent
 import { bootstrapEntry } from '../entries/entry.ts'
 import { EntryApplier } from '../machine/apply.ts'
 import type { TableWriter } from '../peers/table.ts'
-import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
+import { EXPORTED_SESSION } from '../records/accounting.ts'
 import { CONTROL, SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL } from '../records/credential.ts'
 import { toBytes } from '../records/record.ts'
@@ -25,10 +25,10 @@ import { type BackupChunk, type BackupHeader, STATE_FIELDS } from './records.ts'
 export type NewCluster = { readonly table: TableWriter; readonly bootstrapRecord: BootstrapRecord }
 
 /**
- * A part of a backup that clients rebuild with their next announces. The accounts belong to the peers. A
+ * A part of a backup that clients rebuild with their next announces. The sessions belong to the peers. A
  * torrent without peers is kept only if it has completions or a publication.
  */
-export type RenewablePart = 'peers' | 'sessions'
+export type RenewablePart = 'peers' | 'runs'
 
 /** Returns an empty table with the settings and clock of a backup. Ten `random` words are its ID and keys. */
 export function emptyClusterFor(header: BackupHeader, memoryBytes: number, random: Int32Array): NewCluster {
@@ -63,7 +63,7 @@ export async function importBackup(
   const builder = new SwarmBuilder(table)
   const withPeers = !omitted.includes('peers')
   const isOmitted = ({ kind }: BackupChunk): boolean =>
-    (kind === 'accounts' && !withPeers) || (kind === 'sessions' && omitted.includes('sessions'))
+    (kind === 'sessions' && !withPeers) || (kind === 'runs' && omitted.includes('runs'))
   let state: Int32Array = new Int32Array()
   for await (const chunk of chunks)
     if (chunk.kind === 'state') state = chunk.words
@@ -116,11 +116,11 @@ function importRecords(table: TableWriter, { kind, words }: BackupChunk): boolea
     case 'totals':
       addTotals(store, words)
       return true
-    case 'accounts': {
+    case 'sessions': {
       // Seed time resumes with the first refresh after the restore.
-      const accounts = EXPORTED_ACCOUNT.decodeAll(words)
-      for (const account of accounts) account.notedAge = 0
-      return table.accounting.accounts.importAccounts(accounts)
+      const sessions = EXPORTED_SESSION.decodeAll(words)
+      for (const session of sessions) session.notedAge = 0
+      return table.accounting.sessions.importSessions(sessions)
     }
     default:
       return importChunk(table, kind as SlotChunk['kind'], words)

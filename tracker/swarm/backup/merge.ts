@@ -1,5 +1,5 @@
 // Merges the backups of several shards into one, while they are read. The result has the configuration of the
-// first, and the swarms, accounts, sessions and passkey totals of all. Each backup is sorted by info_hash, so
+// first, and the swarms, sessions, runs and passkey totals of all. Each backup is sorted by info_hash, so
 // only one chunk of each is in memory, and a torrent that several have is found.
 
 import { EXPORTED_TORRENT, type ExportedTorrent } from '../records/restore-chunk.ts'

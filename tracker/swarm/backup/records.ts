@@ -5,7 +5,7 @@
 import { count } from '@skep/wire/json.ts'
 import * as v from 'valibot'
 import { DENIED_NETWORK } from '../records/access.ts'
-import { EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION } from '../records/accounting.ts'
+import { EXPORTED_HYBRID_PAIR, EXPORTED_SESSION, RUN } from '../records/accounting.ts'
 import { SIGNING_KEYS } from '../records/control.ts'
 import { CREDENTIAL, EXPORTED_TOTALS } from '../records/credential.ts'
 import { INFO_HASH_WORDS } from '../records/torrent.ts'
@@ -19,9 +19,9 @@ export const RECORD_WORDS = {
   // The swarms of one backup are sorted by info_hash, and vary in size (snapshot/restore-chunks.ts).
   swarms: 1,
   // These are the records of a migration (slots/slot-data.ts).
-  accounts: EXPORTED_ACCOUNT.wordCount,
-  sessions: SESSION.wordCount,
-  'lost sessions': 1,
+  sessions: EXPORTED_SESSION.wordCount,
+  runs: RUN.wordCount,
+  'lost runs': 1,
   // The usage counters of a credential, as in a hand-over (slots/hand-over.ts).
   totals: EXPORTED_TOTALS.wordCount,
   // The remaining kinds are the configuration. It comes first in a backup.
@@ -86,7 +86,7 @@ export function findChunkError({ kind, words }: BackupChunk, swarms: RestoreChun
   if (kind === 'swarms') return swarms.validateSwarms(words)
   const size = RECORD_WORDS[kind]
   if (words.length % size !== 0) return `a record of ${kind} is truncated`
-  const type = kind === 'accounts' ? EXPORTED_ACCOUNT : kind === 'sessions' ? SESSION : null
+  const type = kind === 'sessions' ? EXPORTED_SESSION : kind === 'runs' ? RUN : null
   if (type?.decodeAll(words).some(({ passkey }) => passkey === 0)) return `a record of ${kind} has no passkey`
   return null
 }

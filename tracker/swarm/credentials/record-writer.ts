@@ -70,9 +70,9 @@ export function removeCredential(store: Store, slot: number): void {
   writeCredential(store, slot, free)
 }
 
-/** Makes the sweep check all accounts soon, and evict the peers that break a rule (account-sweep.ts). */
-export function startRevocationSweep({ control, accounts }: Store): void {
-  control.revocationBacklog = accounts.state.highWater
+/** Makes the sweep check all sessions soon, and evict the peers that break a rule (session-sweep.ts). */
+export function startRevocationSweep({ control, sessions }: Store): void {
+  control.revocationBacklog = sessions.state.highWater
 }
 
 /** Overwrites the record in a slot. `source` must not be a view of the table. */

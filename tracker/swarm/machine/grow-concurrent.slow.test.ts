@@ -31,7 +31,7 @@ test('a second thread reads only correct records while the table grows', async (
   t.after(() => worker.terminate())
 
   for (const memoryMiB of SIZES_MIB) {
-    const parts = [store.accounts, store.sessions, store.hybridPairs, store.transfers, store.presenceLines]
+    const parts = [store.sessions, store.runs, store.hybridPairs, store.transfers, store.presenceLines]
     const capacities = parts.map(({ capacity }) => capacity)
     const pausedRegions = growWithPauses(site, memoryMiB, () => awaitReader(store, progress))
     for (const [i, { region, capacity }] of parts.entries()) {
@@ -56,12 +56,12 @@ function newSite(): TestSite {
 }
 
 /**
- * Fills the hybrid torrents and half of the accounts, and wraps both rings around. `uploads` holds each
+ * Fills the hybrid torrents and half of the sessions, and wraps both rings around. `uploads` holds each
  * client's total in megabytes.
  */
 function fill(site: TestSite, uploads: number[], progress: Int32Array): void {
   const { store } = site
-  const { accounts, hybridPairs, transfers, presenceLines } = store
+  const { sessions, hybridPairs, transfers, presenceLines } = store
   for (let pair = hybridPairs.state.count; pair < hybridPairs.capacity; pair++)
     changeHybridPairs(store, false, reader.hybridPairOf(pair))
   Atomics.store(progress, PROGRESS.pairs, hybridPairs.capacity)
@@ -71,9 +71,9 @@ function fill(site: TestSite, uploads: number[], progress: Int32Array): void {
       up: uploads[client]!,
       left: reader.leftOfPresenceLine(presenceLines.length),
     }) as const
-  while (uploads.length < accounts.capacity / 2)
+  while (uploads.length < sessions.capacity / 2)
     site.announce({ ...announce(uploads.push(0) - 1), event: 'started' })
-  assert.equal(accounts.state.count, uploads.length)
+  assert.equal(sessions.state.count, uploads.length)
   Atomics.store(progress, PROGRESS.clients, uploads.length)
   for (let client = 0; client < 1.3 * transfers.capacity; client++) {
     uploads[client]! += reader.uploadOfTransfer(transfers.length)

@@ -23,14 +23,14 @@ function grow({ applier }: TestSite, memoryMiB: number): void {
   applier.apply(growthEntry({ memoryMiB, atMs: 0 }))
 }
 
-/** Lets all clients report `up` megabytes. Pairs of them share a peer ID, and thus the key of a session. */
+/** Lets all clients report `up` megabytes. Pairs of them share a peer ID, and thus the key of a run. */
 function announceAll(site: TestSite, up: number, event?: 'started' | 'stopped'): void {
   site.advanceSeconds(10)
   for (let i = 1; i <= CLIENTS; i++)
     site.announce({ peerId: i >> 1, key: i, port: i, torrent: (i >> 1) % 7, up, ...(event && { event }) })
 }
 
-/** Returns a site with sessions, hybrid torrents, a deny list, and a feed that has overwritten records. */
+/** Returns a site with runs, hybrid torrents, a deny list, and a feed that has overwritten records. */
 function busySite(reservedMiB?: number): TestSite {
   const site = newSite(reservedMiB)
   changeHybridPairs(
@@ -71,11 +71,11 @@ test('keeps every record and feed cursor, and credits later announces as a table
   assert.deepEqual(site.totalsOf(), { down: 0, up: 20 * CLIENTS, peers: 0 })
 })
 
-test('does not credit a client twice whose session was dropped before the growth', () => {
+test('does not credit a client twice whose run was dropped before the growth', () => {
   const site = busySite()
   site.store.control.timeMs += 8 * 86_400_000
   site.advanceSeconds(2)
-  assert.equal(site.store.sessions.state.count, 0)
+  assert.equal(site.store.runs.state.count, 0)
   grow(site, 16)
   announceAll(site, 3)
   // For a client that was never seen, a late `started` would release the totals of its first announce.

@@ -15,7 +15,7 @@ export function growTable(store: Store, memoryMiB: number): boolean {
   if (memoryMiB <= capacity.memoryMiB) return false
   capacity.assertReserved(memoryMiB)
   const limits = grownLimits(store.buffers.bootstrapLimits, memoryMiB)
-  // A front end that misses an account meanwhile commits the announce, which is always correct.
+  // A front end that misses a session meanwhile commits the announce, which is always correct.
   for (const part of store.memory.growingParts) if (part !== hybridPairs) part.growTo(limits)
   // A front end must not miss a hybrid torrent, so it waits for this step.
   Atomics.add(controlWords, CONTROL.offsets.growthSeqlock, 1)

@@ -1,10 +1,10 @@
-// Finds the stored peers of an account's client (tracker/swarm/accounting/accounts.ts). The client has at
+// Finds the stored peers of a session's client (tracker/swarm/accounting/sessions.ts). The client has at
 // most one peer per address family in a swarm, and its identity tag finds that peer.
 
-import type { AccountPeers } from '../accounting/account-peers.ts'
-import type { Client } from '../accounting/accounts.ts'
 import { Announce, hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
-import type { Account } from '../records/accounting.ts'
+import type { SessionPeers } from '../accounting/session-peers.ts'
+import type { Client } from '../accounting/sessions.ts'
+import type { Session } from '../records/accounting.ts'
 import { copyWords, type ReadonlyWords } from '../records/record.ts'
 import { PEER_DETAILS } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
@@ -17,23 +17,23 @@ import { UNCOUNTED_MARK_OFFSET } from './uncounted-seeders.ts'
 import { webPeerSetOffset } from './web-peers.ts'
 
 /** `evictByTag` removes the IPv4 and IPv6 peers with an identity tag from a torrent. */
-export function accountPeersOf(
+export function sessionPeersOf(
   store: Store,
   evictByTag: (infoHash: ReadonlyWords, tag: number) => void,
-): AccountPeers {
+): SessionPeers {
   const record = new Int32Array(CHANGE.wordCount)
   const routes = new ShardRoutes(store)
   return {
-    isServed: (account) => routes.servesInfoHash(account.infoHash, 0),
-    evict: (account) => evictByTag(account.infoHash, tagOf(account)),
-    isInSwarm(account) {
-      const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
+    isServed: (session) => routes.servesInfoHash(session.infoHash, 0),
+    evict: (session) => evictByTag(session.infoHash, tagOf(session)),
+    isInSwarm(session) {
+      const [k, tag] = [store.findTorrentOffset(session.infoHash, 0), tagOf(session)]
       if (k < 0) return false
       if ((findPeerByTag(store, k, false, tag) ?? findPeerByTag(store, k, true, tag)) !== null) return true
-      return [false, true].some((seeder) => findWebPeer(store, k, account, seeder) >= 0)
+      return [false, true].some((seeder) => findWebPeer(store, k, session, seeder) >= 0)
     },
-    seederAgeOf(account) {
-      const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
+    seederAgeOf(session) {
+      const [k, tag] = [store.findTorrentOffset(session.infoHash, 0), tagOf(session)]
       if (k < 0) return null
       const seederSlotOf = (v6: boolean): number => {
         const found = findPeerByTag(store, k, v6, tag)
@@ -44,8 +44,8 @@ export function accountPeersOf(
       const age = Math.min(ageOf(false, seederSlotOf(false)), ageOf(true, seederSlotOf(true)))
       return Number.isFinite(age) ? age : null
     },
-    lastAnnounceOf(account) {
-      const [k, tag] = [store.findTorrentOffset(account.infoHash, 0), tagOf(account)]
+    lastAnnounceOf(session) {
+      const [k, tag] = [store.findTorrentOffset(session.infoHash, 0), tagOf(session)]
       if (k < 0) return null
       const [four, six] = [findPeerByTag(store, k, false, tag), findPeerByTag(store, k, true, tag)]
       const v6 = four === null || (!four.seeder && six?.seeder === true)
@@ -63,15 +63,15 @@ export function accountPeersOf(
         CHANGE.offsets.address,
         addressWordCount(v6),
       )
-      record.set(account.infoHash, body)
+      record.set(session.infoHash, body)
       family.copyDetails(unit, record, body + peerId)
       if (found.seeder) record[body + peerId + UNCOUNTED_MARK_OFFSET] = 0
-      record[body + passkey] = account.passkey
+      record[body + passkey] = session.passkey
       return new Announce(store, record, 0)
     },
-    peerOf(account, v6) {
-      const k = store.findTorrentOffset(account.infoHash, 0)
-      const unit = k < 0 ? undefined : findPeerByTag(store, k, v6, tagOf(account))?.peerSlot
+    peerOf(session, v6) {
+      const k = store.findTorrentOffset(session.infoHash, 0)
+      const unit = k < 0 ? undefined : findPeerByTag(store, k, v6, tagOf(session))?.peerSlot
       if (unit === undefined) return null
       const family = store.peersOf(v6)
       const at = unit * family.wordsPerUnit
@@ -101,15 +101,15 @@ export function clientOfPeer(store: Store, k: number, family: PeerSetPool, unit:
     : null
 }
 
-function tagOf({ peerIdHash, passkey }: Account): number {
+function tagOf({ peerIdHash, passkey }: Session): number {
   return identityTagForPasskey(peerIdHash, passkey)
 }
 
-/** Returns the unit of an account's browser among the seeders or the leechers of the torrent `k`, or -1. */
-function findWebPeer(store: Store, k: number, account: Account, seeder: boolean): number {
+/** Returns the unit of a session's browser among the seeders or the leechers of the torrent `k`, or -1. */
+function findWebPeer(store: Store, k: number, session: Session, seeder: boolean): number {
   const { peers6, extensionRecords } = store
-  const e = account.isWebPeer ? store.extensionOffsetOf(k) : -1
+  const e = session.isWebPeer ? store.extensionOffsetOf(k) : -1
   if (e < 0) return -1
-  peers6.lookupKeyWords.set([...account.address, account.port])
+  peers6.lookupKeyWords.set([...session.address, session.port])
   return peers6.findByLookupKey(extensionRecords, webPeerSetOffset(e, seeder))
 }

@@ -36,7 +36,7 @@ import {
 import { makeRoom, peerPagesFor, TABLE_PARTS } from './hidden-swarms.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { writePasskeyDetail } from './passkey-detail.ts'
-import { accountPeersOf, clientOfPeer } from './passkey-peers.ts'
+import { clientOfPeer, sessionPeersOf } from './passkey-peers.ts'
 import { isAddressShared } from './shared-address.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
@@ -78,7 +78,7 @@ export class TableWriter {
     this.store = store
     this.accounting = new Accounting(
       store,
-      accountPeersOf(store, (infoHash, tag) => this.evictByTag(infoHash, tag)),
+      sessionPeersOf(store, (infoHash, tag) => this.evictByTag(infoHash, tag)),
     )
   }
 
@@ -95,7 +95,7 @@ export class TableWriter {
       return
     }
     if (this.isPasskeyTagTaken(words, at, body)) return
-    // Accounting comes first, because the client's session must exist when its completion is counted.
+    // Accounting comes first, because the client's run must exist when its completion is counted.
     if (this.accounting.admit(words, at)) this.storePeer(words, at, body, guess)
   }
 

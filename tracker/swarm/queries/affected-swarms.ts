@@ -17,7 +17,7 @@ import { DeniedNetworks, deniedNetworks, deniedNetworksStatus } from '../table/n
 import type { Settings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 
-/** The number of torrents, peers or accounts that are read before other work may run. */
+/** The number of torrents, peers or sessions that are read before other work may run. */
 const READS_PER_STEP = 32_768
 
 /** An empty selection has all live swarms that are not hidden. Each field narrows it. */
@@ -55,8 +55,8 @@ export function* countAffectedSwarms(
   const routes = new ShardRoutes(store)
   const rules = newRulesOf(store, selection)
   const peer = new StoredPeer(store)
-  if (changesOf(store, selection.settings).some(({ readsAccounts }) => readsAccounts))
-    yield* peer.loadAccounts()
+  if (changesOf(store, selection.settings).some(({ readsSessions }) => readsSessions))
+    yield* peer.loadSessions()
   const checksNoBrowser = mayRejectAnyBrowser(store, selection)
   const counts = { swarms: 0, peers: 0, uncheckedBrowsers: 0 }
   let reads = 0
@@ -139,21 +139,21 @@ class StoredPeer {
   private unit = 0
   private readonly peerIdWords = new Int32Array(PEER_ID_WORDS)
   /** The identity tags of the clients with a passkey, and a word of the keys of such browsers. */
-  private readonly accountKeys = new Set<number>()
+  private readonly sessionKeys = new Set<number>()
 
   constructor(store: Store) {
     this.store = store
   }
 
-  /** Prepares `hasAccount`. Yields like `countAffectedSwarms`. */
-  *loadAccounts(): Generator<void> {
-    const { accounts } = this.store
-    for (let first = 0; first < accounts.state.highWater; first += READS_PER_STEP) {
-      for (const { isWebPeer, address, peerIdHash, passkey } of accounts.recordsInUse(
+  /** Prepares `hasSession`. Yields like `countAffectedSwarms`. */
+  *loadSessions(): Generator<void> {
+    const { sessions } = this.store
+    for (let first = 0; first < sessions.state.highWater; first += READS_PER_STEP) {
+      for (const { isWebPeer, address, peerIdHash, passkey } of sessions.recordsInUse(
         first,
         first + READS_PER_STEP,
       ))
-        this.accountKeys.add(isWebPeer ? address[3]! : identityTagForPasskey(peerIdHash, passkey))
+        this.sessionKeys.add(isWebPeer ? address[3]! : identityTagForPasskey(peerIdHash, passkey))
       yield
     }
   }
@@ -186,10 +186,10 @@ class StoredPeer {
     )
   }
 
-  /** No client has an account while passkeys are off. */
-  get hasAccount(): boolean {
+  /** No client has a session while passkeys are off. */
+  get hasSession(): boolean {
     const { family } = this
-    return this.accountKeys.has(
+    return this.sessionKeys.has(
       this.isBrowser ? family.unitInt32s[this.offset + 3]! : family.identityTagOf(this.unit),
     )
   }

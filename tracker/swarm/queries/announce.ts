@@ -5,8 +5,8 @@
 //
 // A leave is a change even if its torrent is denied, because this replica's access lists can be behind too.
 
-import { AccountFinder } from '../accounting/account-finder.ts'
 import { identityTagOfRecord, reportsBytes } from '../accounting/announce.ts'
+import { SessionFinder } from '../accounting/session-finder.ts'
 import { peekCredential } from '../credentials/credentials.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
 import { hasPeerId } from '../peers/identity.ts'
@@ -105,7 +105,7 @@ export class Announcer {
   searchLimit: SearchLimit | null = null
   private searchAttemptsLeft = 0
   declare protected readonly store: Store
-  declare private readonly accounts: AccountFinder
+  declare private readonly sessions: SessionFinder
   declare protected readonly torrentRecords: Int32Array
   declare readonly selector: PeerSelector
   declare private readonly addressShares: AddressShareLimiter
@@ -113,7 +113,7 @@ export class Announcer {
   /** `seed` is any number. It seeds the random selection of peers. */
   constructor(store: Store, seed: number) {
     this.store = store
-    this.accounts = new AccountFinder(store)
+    this.sessions = new SessionFinder(store)
     this.torrentRecords = store.torrentRecords
     this.selector = new PeerSelector(seed)
     this.addressShares = new AddressShareLimiter(this.selector)
@@ -138,7 +138,7 @@ export class Announcer {
     const word0 = words[at]!
     if (!isLeave(word0) && this.isTorrentDenied(words, at)) return 'denied'
     if (hasAnnounceEvent(word0)) return 'needs commit'
-    if ((word0 & HAS_PASSKEY_FLAG) !== 0 && this.accounts.needsCommit(words, at + CHANGE_INFO_HASH_OFFSET))
+    if ((word0 & HAS_PASSKEY_FLAG) !== 0 && this.sessions.needsCommit(words, at + CHANGE_INFO_HASH_OFFSET))
       return 'needs commit'
     this.selector.selectedPeerSlots = handles
     this.searchAttemptsLeft = MAX_ATTEMPTS_WITH_SEARCH

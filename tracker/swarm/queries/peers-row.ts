@@ -1,8 +1,8 @@
 // Reads a torrent and its peers consistently, concurrently with the writer. It returns each peer's address,
 // and its details if the cluster stores them. Peers beyond a limit are only counted.
 
-import { AccountFinder } from '../accounting/account-finder.ts'
 import { hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
+import { SessionFinder } from '../accounting/session-finder.ts'
 import { findCredentialByNumber } from '../credentials/credentials.ts'
 import { BROWSER_DETAIL_OFFSET } from '../peers/browser-detail.ts'
 import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
@@ -129,7 +129,7 @@ export class SwarmPeersReader extends SwarmRowReader {
     const [number, client] = [details[passkeyDetailOffset(tag === null)]!, hashPeerId(details, 0)]
     // The number may be the `key` of an anonymous client, or come from the backup of another cluster.
     if (tag !== null && tag !== identityTagForPasskey(client, number)) return ''
-    if (number === 0 || new AccountFinder(this.store).findIndex(number, this.infoHash, 0, client) < 0)
+    if (number === 0 || new SessionFinder(this.store).findIndex(number, this.infoHash, 0, client) < 0)
       return ''
     const credential = findCredentialByNumber(this.store, number)
     return credential?.kind === 'passkey' ? credential.name : ''

@@ -41,7 +41,7 @@ export type PresenceLine = ViewOf<typeof PRESENCE_LINE>
 /** A client's address and port in the other address family than that of its presence line. */
 export const OTHER_ENDPOINT = defineRecord({ checksum: int32, address: words(4), port: bits(16) })
 
-export const ACCOUNT_KEY = defineRecord({
+export const SESSION_KEY = defineRecord({
   passkey: int32,
   infoHash,
   /**
@@ -52,9 +52,9 @@ export const ACCOUNT_KEY = defineRecord({
 })
 
 /** One client of a passkey, for as long as it is in one swarm. It is not a user, and holds no bytes. */
-export const ACCOUNT = defineRecord({
+export const SESSION = defineRecord({
   next: int32,
-  ...ACCOUNT_KEY.fields,
+  ...SESSION_KEY.fields,
   peerIdHash: int32,
   /** A hash of the last committed `downloaded`, `uploaded` and `left`. */
   totalsHash: int32,
@@ -68,15 +68,15 @@ export const ACCOUNT = defineRecord({
   /** The endpoint of that commit, in network byte order. A browser's is the last 18 bytes of its peer_id. */
   address: words(4),
   port: bits(16),
-  /** A later time bucket in the client's peer is that of a refresh which its session does not know yet. */
+  /** A later time bucket in the client's peer is that of a refresh which its run does not know yet. */
   notedBucket: bits(16),
   /** What the site was last told, while presence is on. */
   lastLine: apart(PRESENCE_LINE),
 })
-export type Account = ViewOf<typeof ACCOUNT>
+export type Session = ViewOf<typeof SESSION>
 
-/** An account in a backup, or on its way to another shard. A change here changes the format of backups. */
-export const EXPORTED_ACCOUNT = defineRecord({
+/** A session in a backup, or on its way to another shard. A change here changes the format of backups. */
+export const EXPORTED_SESSION = defineRecord({
   /** The number of time buckets since `renewedBucket`. */
   idleBuckets: int32,
   passkey: int32,
@@ -93,37 +93,37 @@ export const EXPORTED_ACCOUNT = defineRecord({
   isDisplaced: flag,
 })
 
-export const SESSION_KEY = defineRecord({
+export const RUN_KEY = defineRecord({
   passkey: int32,
   /** The v1 info_hash for a registered hybrid torrent. */
   infoHash,
-  /** 0 in a record that is no client's session, but notes a replacement (accounting/ledger.ts). */
+  /** 0 in a record that is no client's run, but notes a replacement (accounting/ledger.ts). */
   peerIdHash: int32,
 })
 
 const PENDING_SEED_BITS = 15
 export const MAX_PENDING_SEED_SECONDS = 2 ** PENDING_SEED_BITS - 1
 
-/** What the rules of accounting/sessions.ts know about one run of a client on one torrent. */
-export const SESSION_STATE = defineRecord({
+/** What the rules of accounting/runs.ts know about a run. */
+export const RUN_STATE = defineRecord({
   /** The latest `key` parameter in each address family, or 0 for none. */
   ipv4Key: int32,
   ipv6Key: int32,
   /** A hash of the latest address and port in each family, or 0 if the client has not used the family. */
   ipv4Endpoint: int32,
   ipv6Endpoint: int32,
-  /** When the totals last grew, or the session was opened, stopped or superseded. */
+  /** When the totals last grew, or the run was opened, stopped or superseded. */
   changedAt: int32,
   /** When the client last announced. For a seeder, that includes the refreshes that were noted. */
   seenAt: int32,
-  /** When the session was opened, or last received a spare start. */
+  /** When the run was opened, or last received a spare start. */
   startedAt: int32,
   isStopped: flag,
-  /** The client has started a newer session, although this one's `stopped` has not arrived. */
+  /** The client has started a newer run, although this one's `stopped` has not arrived. */
   isSuperseded: flag,
   /** `left` fell while `downloaded` grew. `left` then shows which of two announces is older. */
   hasProgressed: flag,
-  /** The key and the endpoint may not identify the session's client, because they changed or came late. */
+  /** The key and the endpoint may not identify the run's client, because they changed or came late. */
   hasUncertainOwner: flag,
   /** The completion was credited to the passkey. */
   hasCompleted: flag,
@@ -133,11 +133,11 @@ export const SESSION_STATE = defineRecord({
   isInScrape: flag,
   isInV2Scrape: flag,
   /**
-   * The number of `started` announces without totals that were either duplicates or began another session.
+   * The number of `started` announces without totals that were either duplicates or began another run.
    */
   spareStarts: bits(8),
   /**
-   * The client was a seeder at `seenAt`. At most one session of a client has it (accounting/seed-time.ts).
+   * The client was a seeder at `seenAt`. At most one run of a client has it (accounting/seed-time.ts).
    */
   isSeeding: flag,
   /** The seed time up to `seenAt` that has not been credited yet. */
@@ -145,26 +145,26 @@ export const SESSION_STATE = defineRecord({
   /** The highest reported totals, in bytes. */
   downloaded: float64,
   uploaded: float64,
-  /** Bytes from before the first known report. They are credited if the session's `started` arrives late. */
+  /** Bytes from before the first known report. They are credited if the run's `started` arrives late. */
   uncredited: defineRecord({ downloaded: float64, uploaded: float64 }),
   /** The lowest reported `left`. */
   left: float64,
 })
 
 /** Backups have the same records, so a change here changes their format. */
-export const SESSION = defineRecord({
+export const RUN = defineRecord({
   next: int32,
   /** In a backup, or on the way to another shard: the time of the export. */
   exportedAt: overlay('next', int32),
-  ...SESSION_KEY.fields,
-  ...SESSION_STATE.fields,
+  ...RUN_KEY.fields,
+  ...RUN_STATE.fields,
 })
-export type StoredSession = ViewOf<typeof SESSION>
+export type StoredRun = ViewOf<typeof RUN>
 
 /**
- * The number of a passkey's sessions. It has the index of the passkey's slot, which a later one may reuse.
+ * The number of a passkey's runs. It has the index of the passkey's slot, which a later one may reuse.
  */
-export const SESSION_COUNT = defineRecord({ passkey: int32, count: int32 })
+export const RUN_COUNT = defineRecord({ passkey: int32, count: int32 })
 
 const ORIGIN_SERIAL_BITS = 13
 /** A transfer stores the serial of its origin modulo this number. */

@@ -186,13 +186,13 @@ export const CONTROL = defineRecord({
   /** The number of slots that may still hold rows of a failed import. */
   slotsToDiscard: int32,
 
-  /** The index at which the sweep over the accounts continues, and that of the sweep over the sessions. */
-  accountSweepCursor: int32,
+  /** The index at which the sweep over the sessions continues, and that of the sweep over the runs. */
   sessionSweepCursor: int32,
-  /** The number of accounts that the sweep has yet to check since a passkey was revoked or changed. */
+  runSweepCursor: int32,
+  /** The number of sessions that the sweep has yet to check since a passkey was revoked or changed. */
   revocationBacklog: int32,
-  /** The cluster time until which any client may have had a session that was lost. */
-  lostSessionsUntilSeconds: int32,
+  /** The cluster time until which any client may have had a run that was lost. */
+  lostRunsUntilSeconds: int32,
   /** Rises when lines of the transfer feed may have been lost. */
   feedLossNumber: uint32,
   feedLengthAtLoss: float64,

@@ -33,7 +33,7 @@ export const COUNTER_HELP = {
     'Announces that were not accounted to their passkey because an accounting table was full',
   implausible_byte_counts: 'Reported byte counts ignored because they grew impossibly fast',
   hidden_swarm_evictions: 'Times that a swarm that the access lists reject gave up its room in a full table',
-  sessions_refused_per_peer_id: 'Announces not accounted because their peer ID had too many sessions',
+  sessions_refused_per_peer_id: 'Announces not accounted because their peer ID had too many runs',
 } as const
 export type Counter = keyof typeof COUNTER_HELP
 export const COUNTER_NAMES = Object.keys(COUNTER_HELP) as readonly Counter[]

@@ -12,7 +12,7 @@ export const credentialName = words(MAX_CREDENTIAL_NAME_BYTES / 4)
 
 /** What the announces of a credential have added up to. Each shard counts its own. */
 export const USAGE = defineRecord({
-  /** The current number of accounts. */
+  /** The current number of sessions. */
   peers: int32,
   announces: uint32,
   downloadedBytes: float64,

@@ -6,7 +6,7 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BLOCK_WORDS } from '../table/memory.ts'
 import type { Store } from '../table/store.ts'
-import { ACCOUNT, EXPORTED_ACCOUNT, EXPORTED_HYBRID_PAIR, SESSION, type SESSION_STATE } from './accounting.ts'
+import { EXPORTED_HYBRID_PAIR, EXPORTED_SESSION, RUN, type RUN_STATE, SESSION } from './accounting.ts'
 import { CONTROL } from './control.ts'
 import { CREDENTIAL } from './credential.ts'
 import { bits, flag, float64, int32, oneOf, overlay, uint32, uint53, words } from './fields.ts'
@@ -103,16 +103,8 @@ test('the control block fits into one block of a snapshot, which a replica insta
   assert.ok(CONTROL.wordCount <= BLOCK_WORDS, `${CONTROL.wordCount} words`)
 })
 
-test('the records in backups keep their sizes, and an account and a torrent fill one cache line', () => {
-  const types = [
-    EXPORTED_ACCOUNT,
-    SESSION,
-    CREDENTIAL,
-    EXPORTED_HYBRID_PAIR,
-    EXPORTED_TORRENT,
-    ACCOUNT,
-    TORRENT,
-  ]
+test('the records in backups keep their sizes, and a session and a torrent fill one cache line', () => {
+  const types = [EXPORTED_SESSION, RUN, CREDENTIAL, EXPORTED_HYBRID_PAIR, EXPORTED_TORRENT, SESSION, TORRENT]
   assert.deepEqual(
     types.map(({ wordCount }) => wordCount),
     [16, 26, 32, 10, 12, 16, 16],
@@ -122,83 +114,83 @@ test('the records in backups keep their sizes, and an account and a torrent fill
 // Only the compiler checks the rest of this file: `npm run check` fails if a marked line compiles.
 void [writesWithoutEdit, writesWithEdit]
 
-declare function writeView(session: EditableViewOf<typeof SESSION>): void
-declare function writeValues(session: Values<typeof SESSION_STATE.fields>): void
+declare function writeView(run: EditableViewOf<typeof RUN>): void
+declare function writeValues(run: Values<typeof RUN_STATE.fields>): void
 declare function writeNested(sets: Values<typeof PEER_SETS.fields>): void
 declare function writeWords(words: Int32Array): void
-declare function readView(session: ViewOf<typeof SESSION>): void
+declare function readView(run: ViewOf<typeof RUN>): void
 
 function writesWithoutEdit(store: Store, control: ViewOf<typeof CONTROL>): void {
-  const session = store.sessions.read(0)
-  const account = store.accounts.peek(0)
+  const run = store.runs.read(0)
+  const session = store.sessions.peek(0)
   // @ts-expect-error
-  session.isSeeding = false
+  run.isSeeding = false
   // @ts-expect-error
-  writeView(session)
+  writeView(run)
   // @ts-expect-error
-  writeValues(session)
+  writeValues(run)
 
   // @ts-expect-error
-  session.uncredited.uploaded = 1
+  run.uncredited.uploaded = 1
   // @ts-expect-error
   store.torrentAt(0).ipv4.seeders.size = 1
   // @ts-expect-error
   writeNested(store.torrentAt(0).ipv4)
   // @ts-expect-error
-  account.lastLine!.infoHash.fill(0)
+  session.lastLine!.infoHash.fill(0)
 
   // @ts-expect-error
-  session.infoHash[0] = 1
+  run.infoHash[0] = 1
   // @ts-expect-error
-  session.infoHash.set([1])
+  run.infoHash.set([1])
   // @ts-expect-error
-  session.infoHash.subarray(1).fill(0)
+  run.infoHash.subarray(1).fill(0)
   // @ts-expect-error
-  writeWords(session.infoHash)
+  writeWords(run.infoHash)
   // @ts-expect-error
   control.slots[0] = 1
   // @ts-expect-error
   control.socketOwners[0]!.state = 'free'
 
   // @ts-expect-error
-  session.memory.words[session.offset] = 1
+  run.memory.words[run.offset] = 1
   // @ts-expect-error
-  session.memory.floats[0] = 1
+  run.memory.floats[0] = 1
   // @ts-expect-error
-  account.memory.apart!.set(account.offset, null)
+  session.memory.apart!.set(session.offset, null)
   // @ts-expect-error
-  wordsOf(session).fill(0)
+  wordsOf(run).fill(0)
   // @ts-expect-error
-  wordsAfter(session).fill(0)
+  wordsAfter(run).fill(0)
   // @ts-expect-error
-  Atomics.add(session.memory.words, session.offset, 1)
+  Atomics.add(run.memory.words, run.offset, 1)
   // @ts-expect-error
-  ACCOUNT.at(account.memory, account.offset).passkey = 1
+  SESSION.at(session.memory, session.offset).passkey = 1
   // @ts-expect-error
-  ACCOUNT.over(wordsOf(account))
+  SESSION.over(wordsOf(session))
   // @ts-expect-error
-  store.accounts.keyOf(account).passkey = 1
+  store.sessions.keyOf(session).passkey = 1
 
   // @ts-expect-error
-  clearRecord(session)
+  clearRecord(run)
   // @ts-expect-error
-  copyRecord(ACCOUNT.create(), account)
+  copyRecord(SESSION.create(), session)
   // @ts-expect-error
-  copyWords(new Int32Array(1), 0, session.infoHash, 0, 1)
+  copyWords(new Int32Array(1), 0, run.infoHash, 0, 1)
   // @ts-expect-error
   store.transfers.tryRead(0, store.transfers.read(0))
 }
 
 function writesWithEdit(store: Store): void {
-  const stored = store.sessions.read(0)
-  const session = store.sessions.edit(stored)
-  readView(session)
-  writeView(session)
-  writeValues(session)
+  const stored = store.runs.read(0)
+  const run = store.runs.edit(stored)
+  readView(run)
+  writeView(run)
+  writeValues(run)
   writeNested(store.editTorrent(0).ipv4)
-  session.uncredited.uploaded = 1
-  session.uncredited = { downloaded: 0, uploaded: 0 }
-  session.infoHash = stored.infoHash
-  wordsOf(session).fill(0)
-  copyRecord(stored, session)
+  run.uncredited.uploaded = 1
+  run.uncredited = { downloaded: 0, uploaded: 0 }
+  run.infoHash = stored.infoHash
+  wordsOf(run).fill(0)
+  copyRecord(stored, run)
 }

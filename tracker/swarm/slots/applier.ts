@@ -98,7 +98,7 @@ export class ShardApplier {
     const isMember = self?.clusterId === store.clusterId && self.phase !== 'removed'
     if (!isMember && state.topology === null) return
     if (state.topology !== null && topology!.lostShardCount! > (state.topology.lostShardCount ?? 0)) {
-      accounting.ledger.recordLostSessions()
+      accounting.ledger.recordLostRuns()
       if (routes.localShard === CONFIG_SHARD) accounting.feed.recordLoss()
     }
     if ((news.sharedTimeMs ?? 0) > store.sharedTimeMs)
@@ -189,7 +189,7 @@ export class ShardApplier {
     const { hybridChunks } = this.table
     if (id !== this.routes.hybridMove?.id) return
     if (!importChunk(this.table, kind, payload)) hybridChunks.rejected++
-    if (kind !== 'lost sessions' && payload.length > 0) hybridChunks.imported++
+    if (kind !== 'lost runs' && payload.length > 0) hybridChunks.imported++
   }
 
   private purge(): void {

@@ -2,6 +2,7 @@
 // (tracker/swarm/entries/entry.ts) that is followed by a payload of 32-bit words.
 
 import { count, flag, integer, type Message, text, word } from '@skep/wire/json.ts'
+import { keysOf } from '@skep/wire/objects.ts'
 import * as v from 'valibot'
 import { decodeJsonEntry, jsonEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
 import { CONFIGURATION } from '../records/control.ts'
@@ -26,20 +27,29 @@ export type MergeCommand = {
   readonly heardShard?: number
 }
 
+/** The name of each kind of chunk (slot-data.ts) in the log, which other releases must be able to read. */
+const LOGGED_CHUNK_KINDS = {
+  swarms: 'swarms',
+  sessions: 'accounts',
+  runs: 'sessions',
+  'lost runs': 'lost sessions',
+} as const
+export type ChunkKind = keyof typeof LOGGED_CHUNK_KINDS
+type WithChunkKind<Logged> = Omit<Logged, 'kind'> & { readonly kind: ChunkKind }
+
 const importSchema = v.object({
   action: v.literal('import'),
   migration: migrationSchema,
   /** The number of the chunk, from 0. */
   index: count,
-  /** What the payload holds (slot-data.ts). */
-  kind: v.picklist(['swarms', 'accounts', 'sessions', 'lost sessions']),
+  /** What the payload holds. */
+  kind: v.picklist(Object.values(LOGGED_CHUNK_KINDS)),
   /**
-   * The source's configuration version. The target needs it to know the passkeys of the imported accounts.
+   * The source's configuration version. The target needs it to know the passkeys of the imported sessions.
    */
   configVersion: word,
 })
-export type ImportCommand = Message<typeof importSchema>
-export type ChunkKind = ImportCommand['kind']
+export type ImportCommand = WithChunkKind<Message<typeof importSchema>>
 
 /** Its payload is a chunk of the move of hybrid torrents with this ID. */
 const hybridImportSchema = v.object({
@@ -114,13 +124,14 @@ export type ShardCommand =
   /** Deletes the next part of the data of slots that the shard does not own. */
   | { readonly action: 'purge' }
   | ImportCommand
-  | Message<typeof hybridImportSchema>
+  | WithChunkKind<Message<typeof hybridImportSchema>>
   | ConfigCommand
   | NewEpochCommand
   | HandOverCommand
 
 export function shardEntry(command: ShardCommand, payload: Int32Array = NO_PAYLOAD): Uint8Array {
-  return Buffer.concat([jsonEntry(SHARD_ENTRY_KIND, command), toBytes(payload)])
+  const logged = 'kind' in command ? { ...command, kind: LOGGED_CHUNK_KINDS[command.kind] } : command
+  return Buffer.concat([jsonEntry(SHARD_ENTRY_KIND, logged), toBytes(payload)])
 }
 
 /** Returns the entry that `skep ctl recover` appends. `epoch` is a random word, and `nowMs` the Unix time. */
@@ -130,8 +141,10 @@ export function recoveryEntry(epoch: number, nowMs: number): Uint8Array {
 
 /** Returns an entry's command and a view of its payload. */
 export function decodeShardEntry(words: Int32Array): [ShardCommand, Int32Array] {
+  const logged = decodeJsonEntry(words) as { kind?: string }
+  const kind = keysOf(LOGGED_CHUNK_KINDS).find((each) => LOGGED_CHUNK_KINDS[each] === logged.kind)
   return [
-    decodeJsonEntry(words) as ShardCommand,
+    (kind === undefined ? logged : { ...logged, kind }) as ShardCommand,
     words.subarray(JSON_ENTRY.wordCount + Math.ceil(JSON_ENTRY.over(words).jsonBytes / 4)),
   ]
 }

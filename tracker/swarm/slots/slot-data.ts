@@ -1,11 +1,11 @@
-// Exports, imports and deletes the data of slots: their swarms, and the accounts and sessions of their
+// Exports, imports and deletes the data of slots: their swarms, and the sessions and runs of their
 // passkeys' clients. Chunks hold logical records with ages instead of times, because each shard has its own
 // hash key, memory layout and clock. Swarms have the format of restore chunks. WebSocket peers are left out,
 // because their connections register them again.
 
-import type { InfoHashFilter } from '../../swarm/accounting/accounts.ts'
+import type { InfoHashFilter } from '../../swarm/accounting/sessions.ts'
 import type { TableWriter } from '../../swarm/peers/table.ts'
-import { EXPORTED_ACCOUNT, SESSION } from '../../swarm/records/accounting.ts'
+import { EXPORTED_SESSION, RUN } from '../../swarm/records/accounting.ts'
 import { restorePublication } from '../../swarm/snapshot/replace.ts'
 import * as chunks from '../../swarm/snapshot/restore-chunks.ts'
 import * as change from '../../swarm/table/change.ts'
@@ -65,7 +65,7 @@ export function* measureSlots(store: Store, routes: ShardRoutes, usage: number[]
 
 /**
  * Yields the chunks of the selected frozen slots, and null after each step. The table may change whenever it
- * yields, because records never move and frozen slots get no new ones. Swarms come first, because an account
+ * yields, because records never move and frozen slots get no new ones. Swarms come first, because a session
  * without its peer would be closed.
  */
 export function* exportSlots(
@@ -84,18 +84,17 @@ export function* exportSlots(
   yield* exportAccounting(table, isSelected, chunkWords)
 }
 
-/** Yields the selected accounts and sessions, and null after a step that has found none. */
+/** Yields the selected sessions and runs, and null after a step that has found none. */
 export function* exportAccounting(
   { accounting, store }: TableWriter,
   isSelected: InfoHashFilter,
   chunkWords = chunks.MAX_CHUNK_WORDS,
 ): Generator<SlotChunk | null> {
-  const { accounts, ledger } = accounting
-  if (ledger.lostSessionSeconds > 0)
-    yield { kind: 'lost sessions', words: Int32Array.of(ledger.lostSessionSeconds) }
+  const { sessions, ledger } = accounting
+  if (ledger.lostRunSeconds > 0) yield { kind: 'lost runs', words: Int32Array.of(ledger.lostRunSeconds) }
   const parts = [
-    ['accounts', store.accounts.state.highWater, (n: number) => accounts.exportAccount(n, isSelected)],
-    ['sessions', store.sessions.state.highWater, (n: number) => ledger.exportSessions(n, isSelected)],
+    ['sessions', store.sessions.state.highWater, (n: number) => sessions.exportSession(n, isSelected)],
+    ['runs', store.runs.state.highWater, (n: number) => ledger.exportRuns(n, isSelected)],
   ] as const
   for (const [kind, count, exportRecord] of parts) {
     const words: number[] = []
@@ -112,13 +111,13 @@ export function* exportAccounting(
 
 /** Stores a chunk. Returns false if something did not fit, or the table is now too full. */
 export function importChunk(table: TableWriter, kind: ChunkKind, words: Int32Array): boolean {
-  if (kind === 'lost sessions') {
-    const [lostSessionSeconds] = words
-    table.accounting.ledger.recordLostSessions(lostSessionSeconds)
+  if (kind === 'lost runs') {
+    const [lostRunSeconds] = words
+    table.accounting.ledger.recordLostRuns(lostRunSeconds)
     return true
   }
-  if (kind === 'accounts') return table.accounting.accounts.importAccounts(EXPORTED_ACCOUNT.decodeAll(words))
-  if (kind === 'sessions') return table.accounting.ledger.importSessions(SESSION.decodeAll(words))
+  if (kind === 'sessions') return table.accounting.sessions.importSessions(EXPORTED_SESSION.decodeAll(words))
+  if (kind === 'runs') return table.accounting.ledger.importRuns(RUN.decodeAll(words))
   for (const record of chunks.torrentRecordsOf(words)) if (!importTorrentRecord(table, record)) return false
   return words.length === 0 || fillOf(table.store) <= MAX_FILL_AFTER_MIGRATION
 }
@@ -163,10 +162,8 @@ export function purgeRecords(table: TableWriter, first: number, isSelected: Info
   const { store, accounting } = table
   const next = first + RECORDS_PER_STEP
   for (const k of torrentsOfStep(store, first, isSelected)) table.dropTorrent(k)
-  accounting.accounts.deleteAccounts(first, next, isSelected)
-  accounting.ledger.deleteSessions(first, next, isSelected)
+  accounting.sessions.deleteSessions(first, next, isSelected)
+  accounting.ledger.deleteRuns(first, next, isSelected)
   const torrents = store.control.torrentHighWater
-  return next < Math.max(torrents, store.accounts.state.highWater, store.sessions.state.highWater)
-    ? next
-    : null
+  return next < Math.max(torrents, store.sessions.state.highWater, store.runs.state.highWater) ? next : null
 }

@@ -2,14 +2,14 @@
 // identically on every member. Readers keep running: each swarm is built beside the old one and swapped in
 // under its seqlock, so none is ever seen half built. Peer ages are relative to this cluster's clock. Peers
 // that have expired under its settings are skipped, and so are all hidden swarms if they do not fit. Restored
-// peers get their accounts and live sessions back. No other state is changed.
+// peers get their sessions and live runs back. No other state is changed.
 
 import { startRevocationSweep } from '../credentials/record-writer.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { PeerLifetime } from '../peers/expiry.ts'
 import { isAddressShared } from '../peers/shared-address.ts'
 import type { TableWriter } from '../peers/table.ts'
-import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
+import { EXPORTED_SESSION } from '../records/accounting.ts'
 import type { ReadonlyWords } from '../records/record.ts'
 import { EXPORTED_TORRENT, type ExportedPeer, type ExportedTorrent } from '../records/restore-chunk.ts'
 import { PEER_SETS, TORRENT } from '../records/torrent.ts'
@@ -21,7 +21,7 @@ import { UNITS_PER_PAGE } from '../table/layout.ts'
 import { setOf, sizeOfPair } from '../table/peer-set.ts'
 import { freePublication, writePublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
-import { forEachPeerOfRecord, isAccountsChunk, publicationOf, torrentRecordsOf } from './restore-chunks.ts'
+import { forEachPeerOfRecord, isSessionsChunk, publicationOf, torrentRecordsOf } from './restore-chunks.ts'
 
 /**
  * A backup is restored in one pass if the current and the restored peers together fill at most this fraction
@@ -42,7 +42,7 @@ export function replaceSwarms(table: TableWriter, chunks: () => Iterable<Int32Ar
     buildSwarms(table, () => [], withHidden)
     shortfall = buildSwarms(table, chunks, withHidden)
   }
-  table.accounting.accounts.adoptRestoredPeers()
+  table.accounting.sessions.adoptRestoredPeers()
   // The backup may have peers of passkeys that were revoked after it was taken.
   startRevocationSweep(table.store)
   table.store.incrementCounter('restores')
@@ -54,8 +54,8 @@ function buildSwarms(table: TableWriter, chunks: () => Iterable<Int32Array>, wit
   const plan = new RestorePlan(table, withHidden)
   for (const chunk of chunks()) {
     for (const record of swarmRecordsOf(chunk)) plan.countPeersOfBackupRecord(record)
-    const accounts = isAccountsChunk(chunk) ? EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)) : []
-    table.accounting.accounts.importAccounts(accounts.filter(({ infoHash }) => plan.isRestored(infoHash)))
+    const sessions = isSessionsChunk(chunk) ? EXPORTED_SESSION.decodeAll(chunk.subarray(1)) : []
+    table.accounting.sessions.importSessions(sessions.filter(({ infoHash }) => plan.isRestored(infoHash)))
   }
   plan.dropTorrentsNotInBackup()
   // If space is short, restore the swarms that shrink first, to make room for those that grow.
@@ -75,7 +75,7 @@ function refusalCountOf(store: Store): number {
 }
 
 function swarmRecordsOf(chunk: Int32Array): Iterable<ExportedTorrent> {
-  return isAccountsChunk(chunk) ? [] : torrentRecordsOf(chunk)
+  return isSessionsChunk(chunk) ? [] : torrentRecordsOf(chunk)
 }
 
 /** The plan of a restore: which torrents it contains, and how many peers each will have. */

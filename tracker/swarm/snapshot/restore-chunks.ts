@@ -6,11 +6,11 @@
 //
 // A chunk is a sequence of torrent records (records/restore-chunk.ts).
 //
-// The last chunks start with ACCOUNTS_CHUNK_MARKER instead. They hold the accounts of the peers with a
-// passkey (tracker/swarm/accounting/accounts.ts), through which a revocation finds them.
+// The last chunks start with SESSIONS_CHUNK_MARKER instead. They hold the sessions of the peers with a
+// passkey (tracker/swarm/accounting/sessions.ts), through which a revocation finds them.
 
-import type { InfoHashFilter } from '../accounting/accounts.ts'
-import { EXPORTED_ACCOUNT } from '../records/accounting.ts'
+import type { InfoHashFilter } from '../accounting/sessions.ts'
+import { EXPORTED_SESSION } from '../records/accounting.ts'
 import { copyWords, type ReadonlyWords, wordsAfter } from '../records/record.ts'
 import {
   EXPORTED_IPV4_PEER,
@@ -34,7 +34,7 @@ import type { Store } from '../table/store.ts'
  */
 export const MAX_CHUNK_WORDS = 32 * 1024
 
-export const ACCOUNTS_CHUNK_MARKER = 4
+export const SESSIONS_CHUNK_MARKER = 4
 /** The highest `emptyAge`. Time buckets have 16 bits. */
 const MAX_EMPTY_AGE = 2 ** 16
 /** Age in 16-second time buckets (48 hours) beyond which a peer has expired under any settings. */
@@ -210,14 +210,14 @@ export class RestoreChunkValidator {
    * must not be used any more.
    */
   validate(chunk: Int32Array): string | null {
-    if (!isAccountsChunk(chunk) || chunk.length > MAX_CHUNK_WORDS) return this.validateSwarms(chunk)
-    return chunk.length % EXPORTED_ACCOUNT.wordCount === 1 &&
-      EXPORTED_ACCOUNT.decodeAll(chunk.subarray(1)).every(({ passkey }) => passkey !== 0)
+    if (!isSessionsChunk(chunk) || chunk.length > MAX_CHUNK_WORDS) return this.validateSwarms(chunk)
+    return chunk.length % EXPORTED_SESSION.wordCount === 1 &&
+      EXPORTED_SESSION.decodeAll(chunk.subarray(1)).every(({ passkey }) => passkey !== 0)
       ? null
-      : 'an account is truncated or has no passkey'
+      : 'a session is truncated or has no passkey'
   }
 
-  /** Like `validate`, but rejects a chunk of accounts. */
+  /** Like `validate`, but rejects a chunk of sessions. */
   validateSwarms(chunk: Int32Array): string | null {
     if (chunk.length === 0 || chunk.length > MAX_CHUNK_WORDS)
       return `a restore chunk must have 1 to ${MAX_CHUNK_WORDS} words, got ${chunk.length}`
@@ -283,8 +283,8 @@ export class RestoreChunkValidator {
   }
 }
 
-export function isAccountsChunk([first]: Int32Array): boolean {
-  return first === ACCOUNTS_CHUNK_MARKER
+export function isSessionsChunk([first]: Int32Array): boolean {
+  return first === SESSIONS_CHUNK_MARKER
 }
 
 /** Yields the records of a chunk of swarms. Unless it was validated, check each with `fitsIntoChunk`. */

@@ -79,7 +79,7 @@ export function tableLimitsForMemory(bytes: number, details: boolean): TableLimi
     directoryWords: Math.max(4096, Math.min(1 << 26, Math.floor((bytes * 0.02) / 4))),
     access: Math.max(1 << 17, Math.min(1 << 23, Math.floor(bytes / 2048))),
     publications: Math.max(1024, Math.floor((bytes * names) / 64)),
-    feedLines: bytes < 3 * GIB ? maxAccounts({ pages4 }) / 4 : bytes < 6 * GIB ? 1 << 21 : 1 << 22,
+    feedLines: bytes < 3 * GIB ? maxSessions({ pages4 }) / 4 : bytes < 6 * GIB ? 1 << 21 : 1 << 22,
     details,
   }
 }
@@ -107,15 +107,15 @@ export function memoryForTableLimits({ torrents, publications }: TableLimits): n
 }
 
 /**
- * Returns the maximum number of accounts, and of sessions. It is a power of two, and a quarter to a half of
+ * Returns the maximum number of sessions, and of runs. It is a power of two, and a quarter to a half of
  * the IPv4 peer capacity. accounting/capacity.ts limits how many are used.
  */
-export function maxAccounts({ pages4 }: Pick<TableLimits, 'pages4'>): number {
+export function maxSessions({ pages4 }: Pick<TableLimits, 'pages4'>): number {
   return 1 << Math.min(22, Math.max(10, 31 - Math.clz32((pages4 * UNITS_PER_PAGE) / 2)))
 }
 
 export function maxHybridPairs(limits: TableLimits): number {
-  return maxAccounts(limits) / 4
+  return maxSessions(limits) / 4
 }
 
 /** The lowest value of `--memory`, in bytes. */

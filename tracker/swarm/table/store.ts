@@ -6,14 +6,14 @@
 
 import { ACCESS_RECORD, DENIED_NETWORK } from '../records/access.ts'
 import {
-  ACCOUNT,
-  ACCOUNT_KEY,
   HYBRID_KEY,
   HYBRID_PAIR,
   OTHER_ENDPOINT,
   PRESENCE_LINE,
+  RUN,
+  RUN_COUNT,
+  RUN_KEY,
   SESSION,
-  SESSION_COUNT,
   SESSION_KEY,
   TRANSFER,
 } from '../records/accounting.ts'
@@ -128,15 +128,15 @@ export class Store {
   declare readonly peers6: PeerSetPool
   declare readonly identityTags: PeerSetPool
   readonly credentials
-  readonly accounts
   readonly sessions
-  readonly sessionCounts
-  /** The clients whose session was dropped before it had stopped. */
+  readonly runs
+  readonly runCounts
+  /** The clients whose run was dropped before it had stopped. */
   declare readonly forgottenClients: RecentKeys
   readonly transfers
   readonly presenceLines
   readonly hybridPairs
-  /** For dual-stack clients, the rest of each account's last line, and of each of the `presenceLines`. */
+  /** For dual-stack clients, the rest of each session's last line, and of each of the `presenceLines`. */
   readonly lastOtherEndpoints
   readonly otherEndpoints
   /** The index of `accessRecords` (access.ts). Each replica builds its own. */
@@ -219,16 +219,16 @@ export class Store {
       hasDetails: false,
     })
 
-    const { maxAccounts, maxHybridPairs } = layout
+    const { maxSessions, maxHybridPairs } = layout
     this.credentials = new RecordArray(memory, 'credentials', CREDENTIAL, () => layout.MAX_CREDENTIALS)
-    this.accounts = new HashTable(memory, 'accounts', ACCOUNT, ACCOUNT_KEY, maxAccounts)
-    this.sessions = new HashTable(memory, 'sessions', SESSION, SESSION_KEY, maxAccounts)
-    this.sessionCounts = new RecordArray(memory, 'sessionCounts', SESSION_COUNT, () => layout.MAX_CREDENTIALS)
-    this.forgottenClients = new RecentKeys(memory, 'forgottenClients', maxAccounts)
+    this.sessions = new HashTable(memory, 'sessions', SESSION, SESSION_KEY, maxSessions)
+    this.runs = new HashTable(memory, 'runs', RUN, RUN_KEY, maxSessions)
+    this.runCounts = new RecordArray(memory, 'runCounts', RUN_COUNT, () => layout.MAX_CREDENTIALS)
+    this.forgottenClients = new RecentKeys(memory, 'forgottenClients', maxSessions)
     this.transfers = new RecordRing(memory, 'transfers', TRANSFER, (limits) => limits.feedLines)
     this.presenceLines = new RecordRing(memory, 'presenceLines', PRESENCE_LINE, (limits) => limits.feedLines)
     this.hybridPairs = new HashTable(memory, 'hybridPairs', HYBRID_PAIR, HYBRID_KEY, maxHybridPairs)
-    this.lastOtherEndpoints = new RecordArray(memory, 'lastOtherEndpoints', OTHER_ENDPOINT, maxAccounts)
+    this.lastOtherEndpoints = new RecordArray(memory, 'lastOtherEndpoints', OTHER_ENDPOINT, maxSessions)
     this.otherEndpoints = new RecordRing(
       memory,
       'otherEndpoints',
@@ -577,15 +577,8 @@ export class Store {
 
   /** Approximate memory used by stored data, in bytes, excluding capacity that is only reserved. */
   get bytesInUse(): number {
-    const presence = [this.accounts.apart!, this.presenceLines, this.lastOtherEndpoints, this.otherEndpoints]
-    const tables = [
-      this.credentials,
-      this.accounts,
-      this.sessions,
-      this.transfers,
-      this.hybridPairs,
-      ...presence,
-    ]
+    const presence = [this.sessions.apart!, this.presenceLines, this.lastOtherEndpoints, this.otherEndpoints]
+    const tables = [this.credentials, this.sessions, this.runs, this.transfers, this.hybridPairs, ...presence]
     return tables.reduce((sum, { region }) => sum + region.usedWords.byteLength, this.swarmBytesInUse)
   }
 

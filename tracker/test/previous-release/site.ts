@@ -176,7 +176,7 @@ export async function observeRestore(d: Deployment, backup: string, secrets: Sit
   const sessions = await continueSessions(d, 'single', secrets)
   const continued = await listSite(d, 'single')
 
-  // A restore into the running cluster brings back the accounts, through which a revocation finds the peers.
+  // A restore into the running cluster brings back the sessions, through which a revocation finds the peers.
   const { raft } = await d.control<{ raft: Row }>('single', 'Status')
   await d.ctl('single', `snapshot restore ${backup} --yes-replace ${raft.clusterId}`)
   const replaced = await listWithoutBrowser(d)
@@ -190,9 +190,9 @@ export async function observeRestore(d: Deployment, backup: string, secrets: Sit
   return { counters, restored, rejections, sessions, continued, replaced }
 }
 
-/** A backup has the browser's account but not its peer, so a sweep removes that account after a restore. */
+/** A backup has the browser's session but not its peer, so a sweep removes that session after a restore. */
 function listWithoutBrowser(d: Deployment) {
-  return until("the browser's account is removed", WAIT_MS, async () => {
+  return until("the browser's session is removed", WAIT_MS, async () => {
     const listed = await listSite(d, 'single')
     return listed.passkeys.every(({ name, peers }) => name !== LONGEST_NAME || peers !== 2) && listed
   })

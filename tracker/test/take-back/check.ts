@@ -31,8 +31,8 @@ export type Case<Context = unknown> = {
   readonly takeBack?: (client: ClusterClient, context: Context) => Promise<unknown>
 }
 
-const PEERS: readonly FactKind[] = ['peers', 'accounts']
-const CREDENTIAL: readonly FactKind[] = ['credentials', 'totals', 'sessions', ...PEERS]
+const PEERS: readonly FactKind[] = ['peers', 'sessions']
+const CREDENTIAL: readonly FactKind[] = ['credentials', 'totals', 'runs', ...PEERS]
 /** What each loss permits to differ. */
 const FACTS_BY_LOSS: Record<Loss, readonly FactKind[]> = {
   entries: ['allowed', 'denied', 'networks'],
@@ -47,7 +47,7 @@ const FACTS_BY_LOSS: Record<Loss, readonly FactKind[]> = {
   // A backup has neither the members nor the files of a replica.
   member: [],
   replicaData: [],
-  shardData: ['swarms', 'totals', 'sessions', 'lost sessions', ...PEERS],
+  shardData: ['swarms', 'totals', 'runs', 'lost runs', ...PEERS],
 }
 
 /** Checks one case, and returns its row of the table of calls. */

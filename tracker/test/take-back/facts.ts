@@ -2,7 +2,7 @@
 
 import type { Backup } from '../../swarm/backup/fixtures/backup.ts'
 import { type BackupChunk, RECORD_WORDS, type RecordKind, STATE_FIELDS } from '../../swarm/backup/records.ts'
-import { EXPORTED_ACCOUNT, SESSION } from '../../swarm/records/accounting.ts'
+import { EXPORTED_SESSION, RUN } from '../../swarm/records/accounting.ts'
 import { CREDENTIAL, EXPORTED_TOTALS } from '../../swarm/records/credential.ts'
 import { wordsOf } from '../../swarm/records/record.ts'
 import { PEER_DETAILS } from '../../swarm/records/torrent.ts'
@@ -37,15 +37,15 @@ function factsOfChunk({ kind, words }: BackupChunk): Fact[] {
   if (kind === 'state') return LIST_STATES.map((name) => [kind, [name, words[STATE_FIELDS.indexOf(name)]]])
   if (kind === 'totals') return []
   // This is a countdown.
-  if (kind === 'lost sessions') return [[kind, true]]
+  if (kind === 'lost runs') return [[kind, true]]
   const size = RECORD_WORDS[kind]
   return Array.from({ length: words.length / size }, (_, i) => words.slice(i * size, (i + 1) * size)).flatMap(
     (record): Fact[] => {
       // A revoked credential leaves its number behind.
       if (kind === 'credentials' && CREDENTIAL.over(record).kind === 'free') return []
-      if (kind === 'accounts') Object.assign(EXPORTED_ACCOUNT.over(record), { idleBuckets: 0, notedAge: 0 })
-      if (kind === 'sessions')
-        Object.assign(SESSION.over(record), { exportedAt: 0, changedAt: 0, seenAt: 0, startedAt: 0 })
+      if (kind === 'sessions') Object.assign(EXPORTED_SESSION.over(record), { idleBuckets: 0, notedAge: 0 })
+      if (kind === 'runs')
+        Object.assign(RUN.over(record), { exportedAt: 0, changedAt: 0, seenAt: 0, startedAt: 0 })
       return [[kind, record.join()]]
     },
   )

@@ -4112,8 +4112,8 @@ export declare type RestoreSwarmsRequest = Message<"skep.cluster.v1.RestoreSwarm
   dryRun: boolean;
 
   /**
-   * In any message before the accounts: credential records of the backup (tracker/swarm/backup/records.ts).
-   * The accounts of a passkey are skipped if its number has another name in this cluster.
+   * In any message before the sessions: credential records of the backup (tracker/swarm/backup/records.ts).
+   * The sessions of a passkey are skipped if its number has another name in this cluster.
    *
    * @generated from field: bytes credentials = 7;
    */
@@ -4169,8 +4169,8 @@ export declare type RestoreSwarmsRequestJson = {
   dryRun?: boolean;
 
   /**
-   * In any message before the accounts: credential records of the backup (tracker/swarm/backup/records.ts).
-   * The accounts of a passkey are skipped if its number has another name in this cluster.
+   * In any message before the sessions: credential records of the backup (tracker/swarm/backup/records.ts).
+   * The sessions of a passkey are skipped if its number has another name in this cluster.
    *
    * @generated from field: bytes credentials = 7;
    */

@@ -519,7 +519,7 @@ export declare type PublishRequest = Message<"skep.tracker.v1.PublishRequest"> &
 
   /**
    * 0 registers the metadata without announcing the caller. A client that has already reported transferred
-   * bytes must use it, because the announce would start a new session, whose bytes are credited again.
+   * bytes must use it, because the announce would start a new run, whose bytes are credited again.
    *
    * @generated from field: uint32 port = 5;
    */
@@ -589,7 +589,7 @@ export declare type PublishRequestJson = {
 
   /**
    * 0 registers the metadata without announcing the caller. A client that has already reported transferred
-   * bytes must use it, because the announce would start a new session, whose bytes are credited again.
+   * bytes must use it, because the announce would start a new run, whose bytes are credited again.
    *
    * @generated from field: uint32 port = 5;
    */

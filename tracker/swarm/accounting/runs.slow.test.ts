@@ -6,27 +6,27 @@ import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { isDeepStrictEqual } from 'node:util'
 import { Random } from '@skep/testing/sim/random.ts'
-import { SESSION } from '../records/accounting.ts'
+import { RUN } from '../records/accounting.ts'
 import {
   applyReport,
   type ByteTotals,
   DUAL_STACK_START_SECONDS,
   MAX_DELAY_SECONDS,
   type Report,
-  type Session,
-} from './sessions.ts'
+  type Run,
+} from './runs.ts'
 
 const SEEDS = Number(process.env.SKEP_ACCOUNTING_SEEDS ?? 2000)
-const KEY_STYLES = ['constant', 'per session', 'per announce', 'none'] as const
+const KEY_STYLES = ['constant', 'per run', 'per announce', 'none'] as const
 
 type Scenario = {
   /** Machines that use the same peer ID at the same time. */
   readonly machines: number
-  /** Minimum time from the end of one session to the start of the next. */
+  /** Minimum time from the end of one run to the start of the next. */
   readonly minPauseSeconds: number
-  /** If true, the first and last announce of every session arrive at least once. */
+  /** If true, the first and last announce of every run arrive at least once. */
   readonly deliversFirstAndLast: boolean
-  /** If true, clients wait for the response to a session's first announce before they send another. */
+  /** If true, clients wait for the response to a run's first announce before they send another. */
   readonly awaitsFirstResponse: boolean
   /** Probability per announce that the tracker forgets the client while it has no request in flight. */
   readonly forgetChance: number
@@ -34,10 +34,10 @@ type Scenario = {
   readonly omitsKey?: boolean
   readonly keyStyles: readonly (typeof KEY_STYLES)[number][]
 }
-type Sent = Report & { readonly isFirstOrLast: boolean; readonly machine: number; readonly session: number }
+type Sent = Report & { readonly isFirstOrLast: boolean; readonly machine: number; readonly run: number }
 
 /**
- * Returns the announces of one machine's sessions, with their send times, and adds their bytes to `truth`.
+ * Returns the announces of one machine's runs, with their send times, and adds their bytes to `truth`.
  */
 function runMachine(random: Random, scenario: Scenario, machine: number, truth: ByteTotals): Sent[] {
   const keyStyle = random.pick([...scenario.keyStyles])
@@ -50,13 +50,13 @@ function runMachine(random: Random, scenario: Scenario, machine: number, truth: 
   const reportsProgress = random.chance(0.7)
   // Without a stable key, a client that moves and restarts at once is indistinguishable from a second
   // machine.
-  const hasStableKey = keyStyle === 'constant' || keyStyle === 'per session'
+  const hasStableKey = keyStyle === 'constant' || keyStyle === 'per run'
   const mayMove = hasStableKey || (scenario.machines === 1 && scenario.minPauseSeconds > 0)
   const keylessPortOffset = scenario.omitsKey ? random.pick([0, 250]) : 0
   const sent: Sent[] = []
   let [now, key, endpoint, left] = [random.below(300), machine * 1000, machine * 1000, downloads! * 1e12]
   const wait = (): number => random.below(random.pick([5, 100, 3000]))
-  for (let session = random.below(4); session < 4; session++) {
+  for (let run = random.below(4); run < 4; run++) {
     const totals = { downloaded: 0, uploaded: 0 }
     const send = (event: Report['event'], isFirstOrLast: boolean): void => {
       if (keyStyle === 'per announce') key++
@@ -67,7 +67,7 @@ function runMachine(random: Random, scenario: Scenario, machine: number, truth: 
         now,
         isFirstOrLast,
         machine,
-        session,
+        run,
         key: keyStyle === 'none' ? 0 : key,
       }
       const reports = families.map((family) => ({
@@ -83,7 +83,7 @@ function runMachine(random: Random, scenario: Scenario, machine: number, truth: 
       }))
       sent.push(...random.shuffle(random.pick([reports, keyless, [...reports, ...keyless]])))
     }
-    if (keyStyle === 'per session') key++
+    if (keyStyle === 'per run') key++
     send('started', true)
     for (let reports = random.below(5); reports >= 0; reports--) {
       now += wait()
@@ -125,22 +125,22 @@ function runScenario(seed: number, scenario: Scenario) {
   )
   const arrivals = deliver(random, scenario, sent.flat())
   const limits = {
-    mayOpenSession: () => true,
+    mayOpenRun: () => true,
     mayHaveBeenForgotten: false,
   }
-  let sessions: Session[] = []
+  let runs: Run[] = []
   arrivals.forEach((report, i) => {
-    // The model excludes that an announce overtakes one of an earlier session that was forgotten.
+    // The model excludes that an announce overtakes one of an earlier run that was forgotten.
     const isOvertaking = (later: Sent): boolean =>
       arrivals
         .slice(arrivals.indexOf(later))
-        .some((old) => old.machine === later.machine && old.session < later.session)
+        .some((old) => old.machine === later.machine && old.run < later.run)
     const isQuiet = report.now - (arrivals[i - 1]?.now ?? 0) > MAX_DELAY_SECONDS
     if (isQuiet && random.chance(scenario.forgetChance) && !arrivals.slice(i).some(isOvertaking)) {
-      sessions = []
+      runs = []
       limits.mayHaveBeenForgotten = true
     }
-    const credit = applyReport(sessions, report, { ...limits, blankSession: SESSION.create() })
+    const credit = applyReport(runs, report, { ...limits, blankRun: RUN.create() })
     credited.downloaded += credit.downloaded
     credited.uploaded += credit.uploaded
   })
@@ -170,10 +170,10 @@ function looksLikeOneDualStackClient(arrivals: Sent[]): boolean {
 // would exceed the bytes of the dual-stack client. The exactness property therefore excludes this case.
 test('two machines that start together in different address families count as one dual-stack client', () => {
   const limits = {
-    mayOpenSession: () => true,
+    mayOpenRun: () => true,
     mayHaveBeenForgotten: false,
   }
-  const sessions: Session[] = []
+  const runs: Run[] = []
   let credited = 0
   for (const [event, uploaded, now] of [
     ['started', 0, 0],
@@ -190,7 +190,7 @@ test('two machines that start together in different address families count as on
         key: 1 + family,
         endpoint: 1 + family,
       }
-      credited += applyReport(sessions, report, { ...limits, blankSession: SESSION.create() }).uploaded
+      credited += applyReport(runs, report, { ...limits, blankRun: RUN.create() }).uploaded
     }
   assert.equal(credited, 100)
 })
@@ -212,7 +212,7 @@ const COMPLETE: Scenario = {
 const TWO_MACHINES = {
   machines: 2,
   awaitsFirstResponse: true,
-  keyStyles: ['constant', 'per session'],
+  keyStyles: ['constant', 'per run'],
 } as const
 
 for (const [name, variant] of Object.entries({
@@ -228,7 +228,7 @@ for (const [name, variant] of Object.entries({
     }
   })
 
-  test(`${name}: credited bytes are exact if the first and last announce of each session arrive`, () => {
+  test(`${name}: credited bytes are exact if the first and last announce of each run arrive`, () => {
     for (let seed = 1; seed <= SEEDS; seed++) {
       const { transferred, credited, trace, arrivals } = runScenario(seed, { ...COMPLETE, ...variant })
       if (isDeepStrictEqual(credited, transferred)) continue

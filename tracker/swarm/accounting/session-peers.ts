@@ -1,6 +1,6 @@
 // What accounting needs from the swarms. peers/passkey-peers.ts implements it.
 
-import type { Account } from '../records/accounting.ts'
+import type { Session } from '../records/accounting.ts'
 import type { ReadonlyWords } from '../records/record.ts'
 import type { Announce } from './announce.ts'
 
@@ -9,23 +9,23 @@ export type Endpoint = { readonly address: ReadonlyWords; readonly port: number 
 
 export type StoredPeer = Endpoint & { readonly ageBuckets: number }
 
-/** The stored peers of an account's client, which has at most one in each address family. */
-export type AccountPeers = {
+/** The stored peers of a session's client, which has at most one in each address family. */
+export type SessionPeers = {
   /** False after any removal of the peers, such as an expiry or a `stopped` without the passkey. */
-  isInSwarm(account: Account): boolean
+  isInSwarm(session: Session): boolean
   /** False while the torrent moves between shards. Neither may then credit seed time, or both would. */
-  isServed(account: Account): boolean
+  isServed(session: Session): boolean
   /**
    * Returns the number of time buckets since the client's last announce, or null if no peer is a seeder. It
    * ignores browsers: their replica refreshes them, and several users may announce one peer ID.
    */
-  seederAgeOf(account: Account): number | null
+  seederAgeOf(session: Session): number | null
   /** Returns the client's peer in one address family, or null. It is valid until the swarm changes. */
-  peerOf(account: Account, isIpv6: boolean): StoredPeer | null
-  /** True if any client has a peer at the account's last endpoint. */
-  isEndpointTaken(account: Account): boolean
+  peerOf(session: Session, isIpv6: boolean): StoredPeer | null
+  /** True if any client has a peer at the session's last endpoint. */
+  isEndpointTaken(session: Session): boolean
   /** Does not remove a browser, which only the replica that holds its connection can do. */
-  evict(account: Account): void
+  evict(session: Session): void
   /** Returns what the peer has stored of its last announce, or null. It prefers an address that seeds. */
-  lastAnnounceOf(account: Account): Announce | null
+  lastAnnounceOf(session: Session): Announce | null
 }

@@ -1,31 +1,31 @@
-// Runs the text cases of sessions.ts. Each case is the announces of one peer ID, in the order of arrival:
+// Runs the text cases of runs.ts. Each case is the announces of one peer ID, in the order of arrival:
 //
 //   announces [forgotten] [room=N]
 //   SECONDS [EVENT] [down=N] [up=N] [left=N] [key=N] [from=N] [ipv6]
 //
 // `from` names the address and port. `key` and `from` are 1 by default, and `left` is 1000. With `forgotten`,
-// a session of the client may have been dropped. `room` limits the number of sessions.
+// a run of the client may have been dropped. `room` limits the number of runs.
 //
-// The output has a line for each announce: its credit, and then each session's totals as DOWN/UP and state.
+// The output has a line for each announce: its credit, and then each run's totals as DOWN/UP and state.
 
 import { test } from 'node:test'
 import { type Case, integerOption, runCases } from '@skep/testing/datadriven.ts'
-import { SESSION } from '../records/accounting.ts'
-import { applyReport, type Credit, type Report, type Session } from './sessions.ts'
+import { RUN } from '../records/accounting.ts'
+import { applyReport, type Credit, type Report, type Run } from './runs.ts'
 
 test('announces are credited as the text cases specify', () =>
-  runCases(new URL('./testdata/sessions.txt', import.meta.url), runCase))
+  runCases(new URL('./testdata/runs.txt', import.meta.url), runCase))
 
 function runCase(c: Case): string {
-  const sessions: Session[] = []
+  const runs: Run[] = []
   const lines = c.input.split('\n').map((line) => {
     const report = parseReport(line)
-    const credit = applyReport(sessions, report, {
-      blankSession: SESSION.create(),
-      mayOpenSession: () => sessions.length < integerOption(c, 'room', 99),
+    const credit = applyReport(runs, report, {
+      blankRun: RUN.create(),
+      mayOpenRun: () => runs.length < integerOption(c, 'room', 99),
       mayHaveBeenForgotten: c.args.includes('forgotten'),
     })
-    return `${report.now}: ${formatCredit(credit)} ${sessions.map(formatSession).join(' ')}`
+    return `${report.now}: ${formatCredit(credit)} ${runs.map(formatRun).join(' ')}`
   })
   return lines.join('\n')
 }
@@ -50,12 +50,12 @@ function formatCredit({ downloaded, uploaded, completed, ignoredBecause }: Credi
   return `+${downloaded}/${uploaded}${completed ? ' completed' : ''}${ignoredBecause ? ` (${ignoredBecause})` : ''}`
 }
 
-function formatSession(session: Session): string {
+function formatRun(run: Run): string {
   const states = [
-    session.isStopped && 'stopped',
-    session.isSuperseded && 'superseded',
-    session.hasUncertainOwner && 'uncertain',
-    session.spareStarts > 0 && `spare=${session.spareStarts}`,
+    run.isStopped && 'stopped',
+    run.isSuperseded && 'superseded',
+    run.hasUncertainOwner && 'uncertain',
+    run.spareStarts > 0 && `spare=${run.spareStarts}`,
   ]
-  return `[${[`${session.downloaded}/${session.uploaded}`, ...states.filter(Boolean)].join(' ')}]`
+  return `[${[`${run.downloaded}/${run.uploaded}`, ...states.filter(Boolean)].join(' ')}]`
 }
