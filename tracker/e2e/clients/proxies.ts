@@ -207,7 +207,7 @@ async function testHttpProxy({ address4, address6 }: Host, ca: string): Promise<
   assert.equal(await externalIpAt(`https://[${address6}]`, ca), HUB_IPV6_ADDRESS)
   for (const path of ['/', '/stats', '/metrics'])
     assert.match(String((await request(`https://${address4}${path}`, ca)).statusCode), /40[34]/, path)
-  for (const path of ['/', '/announce']) {
+  for (const path of ['/', '/announce', '/tracker/socket']) {
     const socket = new WebSocket(`wss://${address4}${path}`, { ca })
     await once(socket, 'open')
     const peer = { info_hash: 'w'.repeat(20), peer_id: 'p'.repeat(20), left: 1 }
