@@ -228,15 +228,14 @@ export function httpLimitsOf(config: TrackerConfig, tableMiB = 0) {
   const files = openFileShares()
   const tableBytes = Math.max(config.memoryBytes, tableMiB * 2 ** 20)
   const hasTls = config.tlsCertFile !== null && config.tls !== 'off'
+  const wantedWebSockets = config.maxWebSockets ?? largestFittingWebSocketCount(tableBytes, hasTls)
   return {
     requestTimeoutMs: requestTimeoutMsOf(config),
     batchDelayMs: config.batchDelayMs,
     maxAwaitingLeader: MAX_HTTP_WAITING_FOR_LEADER,
     maxConnections: config.maxHttpConnections,
-    maxWebSockets: Math.min(
-      config.maxWebSockets ?? largestFittingWebSocketCount(tableBytes, hasTls),
-      files.webSockets,
-    ),
+    maxWebSockets: Math.min(wantedWebSockets, files.webSockets),
+    openFilesLimitWebSockets: files.webSockets <= wantedWebSockets,
     maxOpenFiles: files.httpPort,
     minIntervalSeconds: config.intervalMinSeconds,
   }

@@ -94,6 +94,8 @@ export type HttpOptions = PageDataSources & {
   /** Maximum number of connections other than WebSockets. */
   readonly maxConnections: number
   readonly maxWebSockets: number
+  /** True if the open file limit has determined `maxWebSockets`. */
+  readonly openFilesLimitWebSockets?: boolean
   /** Maximum number of connections and WebSockets together. It must exceed `maxWebSockets`. */
   readonly maxOpenFiles: number
   /** The value of `--batch-delay`. If absent, nothing is delayed. */
@@ -518,8 +520,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       this.options.rejectWebSocket!(this.trackRejected(socket, source), head, input, DENIED_ORIGIN_REASON)
     } else if (!webSockets.tryAcquire(webSocket)) {
       httpCounters.webSocketsRefused++
+      const limit = this.options.openFilesLimitWebSockets ? 'its open file limit' : '--max-websockets'
       tracker.setConnectionLimitResponse(
-        `this replica holds its limit of ${webSockets.capacity} WebSockets (--max-websockets)`,
+        `this replica holds its limit of ${webSockets.capacity} WebSockets; raise ${limit}`,
       )
       this.sendFailureAndClose(this.trackRejected(socket, source))
     } else {

@@ -74,7 +74,7 @@ test('behind a trusted proxy, shares WebSockets among forwarded addresses and re
   const from = (address: string) => sendAndRead(upgradeRequest(`X-Forwarded-For: ${address}\r\n`))
   for (let i = 0; i < 29; i++) assert.match((await from('8.8.8.8')).reply, /101/)
   const newest = await from('8.8.8.8')
-  assert.match((await from('8.8.8.8')).reply, /^HTTP\/1\.1 503 .*30 WebSockets \(--max-websockets\)/s)
+  assert.match((await from('8.8.8.8')).reply, /^HTTP\/1\.1 503 .*30 WebSockets; raise --max-websockets/s)
   assert.match((await from('8.8.4.4')).reply, /101/)
   await waitUntil(() => newest.socket.closed)
   assert.match((await sendAndRead(upgradeRequest())).reply, /X-Forwarded-For/)
@@ -86,11 +86,11 @@ test('behind a trusted proxy, shares WebSockets among forwarded addresses and re
 })
 
 test('WebSockets do not count against the limits on HTTP connections, but use their open files', async (t) => {
-  const limits = { maxConnections: 20, maxWebSockets: 30, maxOpenFiles: 34 }
+  const limits = { maxConnections: 20, maxWebSockets: 30, maxOpenFiles: 34, openFilesLimitWebSockets: true }
   const { sendAndRead, front } = await setUpWebSockets(t, limits)
   for (let i = 0; i < 30; i++) assert.match((await sendAndRead(upgradeRequest())).reply, /101/)
   for (let i = 0; i < 10; i++) {
-    assert.match((await sendAndRead(upgradeRequest())).reply, /^HTTP\/1\.1 503/)
+    assert.match((await sendAndRead(upgradeRequest())).reply, /^HTTP\/1\.1 503.*raise its open file limit/s)
     assert.match((await sendAndRead(rawGetRequest('/livez'))).reply, /^HTTP\/1\.1 200/)
     assert.ok(front.counters().connectionsNow! <= limits.maxOpenFiles)
   }
