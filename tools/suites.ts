@@ -54,6 +54,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
   sim: {
     tracker: ['Tracker clusters under injected faults', 'tracker/sim/runner/sim.ts'],
     shards: ['Migrations between shards under injected faults', 'tracker/sim/shards/sim.ts'],
+    audience: ['Browser libraries that meet through the tracker', 'tracker/sim/audience/sim.ts'],
     agent: ['Swarms of agents', 'agent/sim/sim.ts'],
     session: ["One agent's torrents and their files", 'agent/sim/session/sim.ts'],
     dht: ["The agent's DHT during an outage", 'agent/sim/dht/sim.ts'],

@@ -41,8 +41,8 @@ test('announces a browser again at a restarted owner, if one join expired and th
   await owner.program.stop()
   owner.restart()
   const other = await cell.connect()
-  const offers = [{ offer: { type: 'offer', sdp: 'x' }, offer_id: 'x'.repeat(20) }]
   await until('the browser gets an offer', WAIT_MS, async () => {
+    const offers = [{ offer: { type: 'offer', sdp: 'x' }, offer_id: crypto.randomUUID() }]
     await other.announce({ offers })
     return browser.connection.offers!.length > 0
   })

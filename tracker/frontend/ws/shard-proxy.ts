@@ -19,6 +19,7 @@ import {
   type Client,
   MAX_PEERS_PER_REPLICA,
   MAX_TORRENTS_PER_CLIENT,
+  peerCountOf,
   type WebPeer,
 } from './peers/registry.ts'
 import {
@@ -61,6 +62,8 @@ const requestSchema = v.object({
   request: torrentRequestSchema,
   arrivedAtMs: v.number(),
   sentAtMs: v.number(),
+  /** The number of the client's peers in all shards. */
+  peerCount: v.optional(word),
 })
 /** A message back: text for the client, an announce's outcome, an unserved request, or a moved peer's key. */
 const responseSchema = v.union([
@@ -95,6 +98,8 @@ class RemoteClient implements Client {
   readonly credential = new PresentedCredential()
   readonly announcedPeers: Client['announcedPeers'] = new Map()
   readonly channel: Channel
+  /** The number of the client's peers in all shards, at its last request. */
+  peerCount = 0
   /** This replica's clock minus that of the client's replica, in milliseconds modulo 2^32. */
   private clockOffsetMs: number
   private lastMessageMs: number
@@ -110,6 +115,10 @@ class RemoteClient implements Client {
     this.lastMessageMs = nowMs
     this.from = { v6, words: Int32Array.from(words) }
     if (passkey !== null) this.credential.parsePasskeyText(passkey, 0, passkey.length)
+  }
+
+  get remotePeerCount(): number {
+    return Math.max(0, this.peerCount - this.announcedPeers.size)
   }
 
   /** Returns how long a message was in transit. That includes the time for which this replica was paused. */
@@ -194,8 +203,11 @@ export class ShardProxy {
     }
     if (shard === shards.queue.routes.localShard) return void this.park(client, request, arrivedAtMs)
     counts.forwarded++
+    const peerCount = peerCountOf(client)
     this.channelOf(client, shard).send(
-      encodeJson({ request, arrivedAtMs, sentAtMs: now() } satisfies Message<typeof requestSchema>),
+      encodeJson({ request, arrivedAtMs, sentAtMs: now(), peerCount } satisfies Message<
+        typeof requestSchema
+      >),
     )
   }
 
@@ -307,7 +319,8 @@ export class ShardProxy {
         }
         const proxied = channel.decode(requestSchema, message)
         if (proxied === null) return
-        const { request, arrivedAtMs, sentAtMs } = proxied
+        const { request, arrivedAtMs, sentAtMs, peerCount = 0 } = proxied
+        client.peerCount = peerCount
         const nowMs = now()
         handleRequest(client, request, nowMs - client.transitMsOf(sentAtMs, nowMs) - (sentAtMs - arrivedAtMs))
       },
@@ -390,7 +403,7 @@ export class ShardProxy {
       unconfirmedSinceMs,
       pendingCount,
     })
-    client.hasRemotePeers = true
+    client.remotePeerCount = peersByKey.size
     this.remotePeerCount++
     return true
   }
@@ -398,7 +411,7 @@ export class ShardProxy {
   forgetPeer(client: Client, key: string): void {
     const peersByKey = this.proxiedClients.get(client)?.peersByKey
     if (peersByKey?.delete(key) !== true) return
-    client.hasRemotePeers = peersByKey.size > 0
+    client.remotePeerCount = peersByKey.size
     this.remotePeerCount--
   }
 

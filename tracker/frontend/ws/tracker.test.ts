@@ -1,7 +1,7 @@
 // Tests the WebTorrent tracker: its responses, the peers in the table, and the routing of offers and answers.
 
 import assert from 'node:assert/strict'
-import { test } from 'node:test'
+import { type TestContext, test } from 'node:test'
 import { parseNetwork } from '@skep/wire/net/network.ts'
 import { encodePasskey } from '../../announce/auth/passkey.ts'
 import { announceCount } from '../../announce/fixtures/counts.ts'
@@ -17,7 +17,7 @@ import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../threads/outcome.
 import { WAITING_FOR_LEADER_OR_LEASE } from '../../threads/state.ts'
 import { MEMBER_ID } from '../http/fixtures/local-replica.ts'
 import { createWebCounts } from './connection/counters.ts'
-import { answerTo, FakeClient, Fixture, INFO_HASH, type Message, offers } from './fixtures/tracker.ts'
+import { answerTo, FakeClient, Fixture, INFO_HASH, idOf, type Message, offers } from './fixtures/tracker.ts'
 import { MAX_PEERS_PER_REPLICA } from './peers/registry.ts'
 import { ShardProxy } from './shard-proxy.ts'
 
@@ -199,10 +199,11 @@ test('keeps a peer whose announces fail while there is no leader', (t) => {
   assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
 })
 
-test('the replica that holds the socket does not announce an expired peer again after a failover', (t) => {
+const [OWNER, FORWARDER] = [0, 1]
+
+/** Connects two shards in memory, because real processes would need minutes. Only the owner has a tracker. */
+function twoShards(t: TestContext) {
   const acceptors: ((channel: Channel, address: object) => void)[] = []
-  const [OWNER, FORWARDER] = [0, 1]
-  // The shards are connected in memory, because real processes would need five minutes.
   const shards = [OWNER, FORWARDER].map((localShard) => {
     const open = (shard: number): Channel => {
       const [near, far] = Channel.createPair()
@@ -228,6 +229,23 @@ test('the replica that holds the socket does not announce an expired peer again 
     return proxy
   })
   const w: Fixture = new Fixture(t, {}, 2, shards[OWNER])
+  return { w, shards }
+}
+
+test("a page's swarms in other shards lengthen its interval", (t) => {
+  const { w, shards } = twoShards(t)
+  const client = new FakeClient()
+  const state = { seeder: false, downloadedBytes: 0, uploadedBytes: 0 }
+  const announce = { kind: 'announce', infoHash: INFO_HASH, peerId: idOf('ann'), ...state } as const
+  const forwarder = new Fixture(t)
+  for (let i = 0; i < 5; i++) forwarder.announce(client, 'ann', {}, `${i}`.padEnd(20))
+  shards[FORWARDER]!.proxy(client, { ...announce, event: 'none', offers: [] }, w.nowMs)
+  w.advanceSeconds(1)
+  assert.equal(client.received[0]!.interval, 20)
+})
+
+test('the replica that holds the socket does not announce an expired peer again after a failover', (t) => {
+  const { w, shards } = twoShards(t)
   const client = new FakeClient()
   const announce = (peerId: string, seeder: boolean): void => {
     const ids = { infoHash: INFO_HASH, peerId: peerId.padEnd(20, '-') }

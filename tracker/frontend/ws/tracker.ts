@@ -5,6 +5,7 @@
 import {
   announceReply,
   failureReply,
+  intervalReply,
   MAX_WEB_INTERVAL_SECONDS,
   type Offer,
   readWebRequest,
@@ -16,6 +17,7 @@ import type { Outcome, PipelineResult } from '../../announce/outcomes.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../announce/pipeline.ts'
 import type { SwarmCounts } from '../../shard/forward/client.ts'
+import { MAX_ROOM_SIZE } from '../../swarm/queries/offer-recipients.ts'
 import { MAX_OFFER_RECIPIENTS, WebAnnouncer } from '../../swarm/queries/web-announce.ts'
 import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 import { isTorrentAllowed } from '../../swarm/table/access.ts'
@@ -28,13 +30,21 @@ import { WordRing } from '../../threads/ring.ts'
 import { networkKeyOf } from '../http/scheduling.ts'
 import type { WebCounts } from './connection/counters.ts'
 import { WebChangeRecord } from './peers/change-record.ts'
-import { ShortIntervalBudget, wantedIntervalSeconds } from './peers/intervals.ts'
+import {
+  MAX_OFFERS_WITH_EARLY_ANNOUNCES,
+  OFFER_LIFETIME_MS,
+  pageIntervalSeconds,
+  ShortIntervalBudget,
+  swarmIntervalSeconds,
+  USUAL_OFFER_COUNT,
+} from './peers/intervals.ts'
 import {
   announcedStateOf,
   type Client,
   earnsCredit,
   MAX_PEERS_PER_REPLICA,
   type PeerRegistry,
+  peerCountOf,
   type WebPeer,
 } from './peers/registry.ts'
 import { keyOf, type ShardProxy } from './shard-proxy.ts'
@@ -85,7 +95,8 @@ type PendingPeerChange = PendingCommit & {
 }
 
 function recipientCountFor(offers: readonly Offer[]): number {
-  return offers.length === 0 ? 0 : Math.min(offers.length + SPARE_OFFER_RECIPIENTS, MAX_OFFER_RECIPIENTS)
+  const count = Math.max(offers.length + SPARE_OFFER_RECIPIENTS, MAX_ROOM_SIZE - 1)
+  return offers.length === 0 ? 0 : Math.min(count, MAX_OFFER_RECIPIENTS)
 }
 
 function wordsOfInfoHashes(infoHashes: readonly string[]): Int32Array {
@@ -216,6 +227,7 @@ export class WebTracker {
     if (isStopped) record.writeRemoval(key, state)
     else record.writePut(key, state, first, false, flag)
     record.request.numwant = recipientCountFor(offers)
+    this.announcer.history = this.signals.historyOf(peer, nowMs)
     if (shardProxy?.serves(key) === true) shardProxy.forgetPeer(client, key)
 
     let result = pipeline.announce(record.request)
@@ -241,15 +253,17 @@ export class WebTracker {
   /**
    * Selects the recipients of an anonymous join, and leaves its change to the upkeep. The entry of a browser
    * ends with its socket, so a commit would make nothing durable. Returns false if the swarm has few
-   * recipients, because two pages that join it at once must not miss each other.
+   * recipients, because two pages that join it at once must not miss each other. It also does if a recipient
+   * is busy: a join gets no offers until it is stored, so a crowd would aim all of them at the first viewers.
    */
   private tryServeBeforeCommit(announce: Announce): boolean {
     const { pipeline, announcer } = this
     const { event, offers, seeder } = announce
     if (pipeline.credentialNumber !== 0 || event === 'completed' || offers.length === 0) return false
     if (pipeline.serveWithoutChange(this.record.request, outcomes.SERVED) !== outcomes.SERVED) return false
-    if (announcer.browserCount <= SMALL_SWARM_SIZE || announcer.recipients.length < offers.length)
-      return false
+    const { browserCount, recipients, history } = announcer
+    if (browserCount <= SMALL_SWARM_SIZE || recipients.length < offers.length) return false
+    if (recipients.slice(0, offers.length).some(({ pageId }) => history.isBusy(pageId))) return false
     if (!announcer.isClientInSwarm) announcer[seeder ? 'seeders' : 'leechers']++
     this.upkeep.markOutdated({ infoHashAndPeerId: keyOf(announce) })
     return true
@@ -379,30 +393,46 @@ export class WebTracker {
   ): void {
     const { announcer, options } = this
     const peer = announce.event === 'stopped' ? undefined : options.registry.get(keyOf(announce))
-    const interval = peer === undefined ? this.pipeline.intervalSeconds : this.grantInterval(client, peer)
+    const interval =
+      peer === undefined ? this.pipeline.intervalSeconds : this.grantInterval(client, peer, offers)
     options.counts.responses++
     this.respondToAnnounce(client, announce, outcome, announceReply(announce.infoHash, announcer, interval))
     this.signals.forwardOffers(announce, offers, announcer.recipients, this.nowMs)
   }
 
   /** Chooses and records the interval of a peer whose swarm `announcer` has just read, in seconds. */
-  private grantInterval(client: Client, peer: WebPeer): number {
-    const { browserCount } = this.announcer
-    const { activity } = peer
+  private grantInterval(client: Client, peer: WebPeer, offers: readonly Offer[]): number {
+    const { announcer, nowMs } = this
+    const { activity, connections } = peer
     // Another connection may be an impostor's, which must not make the first one late.
-    if (peer.connections[0] !== client) return activity.intervalMs / 1000
+    if (connections[0] !== client) return activity.intervalMs / 1000 || this.pipeline.intervalSeconds
+    peer.aloneSinceMs = announcer.browserCount > 1 ? null : (peer.aloneSinceMs ?? nowMs)
+    // A page creates offers for each swarm at each replica that it lists.
+    const socketCount = connections.length + announcer.otherMembersOf(announcer.clientOwnerMask).length
+    const announceCount = peerCountOf(client) * socketCount
+    if (announceCount * offers.length > MAX_OFFERS_WITH_EARLY_ANNOUNCES) this.endShortIntervals(client)
     const wanted = Math.max(
-      wantedIntervalSeconds(browserCount, peer.wasAlone ? activity.intervalMs / 1000 : 0),
+      swarmIntervalSeconds(announcer.browserCount, nowMs - (peer.aloneSinceMs ?? nowMs)),
+      pageIntervalSeconds(announceCount * (offers.length || USUAL_OFFER_COUNT)),
       this.options.servingState.minIntervalSeconds,
     )
     const normal = this.pipeline.intervalSeconds
     const seconds = earnsCredit(peer)
       ? normal
-      : this.shortIntervals.grant(networkKeyOf(client.from), wanted, normal, this.nowMs)
-    peer.wasAlone = browserCount === 1
+      : this.shortIntervals.grant(networkKeyOf(client.from), wanted, normal, nowMs)
     activity.intervalMs = 1000 * seconds
-    this.upkeep.onActivity(peer, this.nowMs)
+    this.upkeep.onActivity(peer, nowMs)
     return seconds
+  }
+
+  /** Takes back the short intervals that a page got for its first swarms, before it joined the others. */
+  private endShortIntervals(client: Client): void {
+    for (const { activity, connections, infoHashAndPeerId } of client.announcedPeers.keys()) {
+      const isShort = activity.intervalMs > 0 && activity.intervalMs < OFFER_LIFETIME_MS
+      if (!isShort || connections[0] !== client) continue
+      activity.intervalMs = 1000 * MAX_WEB_INTERVAL_SECONDS
+      client.send(intervalReply(infoHashAndPeerId.slice(0, 20)))
+    }
   }
 
   /** Gives up the peers whose torrents this shard no longer serves. They are announced at the new owner. */
@@ -448,6 +478,7 @@ export class WebTracker {
       request.at = pendingChanges.changeRing.at(sequence)
       request.numwant = client.isClosed ? 0 : recipientCountFor(offers)
       request.arrivedMs = submittedAtMs
+      this.announcer.history = this.signals.historyOf(this.options.registry.get(keyOf(announce)), this.nowMs)
       const result = this.pipeline.afterCommit(request, commitResult)
       // The replica thread may be preempted in the middle of a write. The request timeout ends the retries.
       if (result === outcomes.RETRY_READ) return void this.commitsToRetry.push(sequence)
@@ -481,6 +512,7 @@ export class WebTracker {
         this.reject(client, { ...request!, offers }, outcomes.COMMIT_UNKNOWN, change.isLeave)
     })
     this.upkeep.run(nowMs)
+    this.signals.passOnStandingOffers(nowMs)
   }
 
   private resumeWaitingRequests(): void {

@@ -17,13 +17,40 @@ function joinMany(w: Fixture, count: number): FakeClient[] {
   })
 }
 
-test('the interval grows with the swarm, and while a peer stays alone', (t) => {
+test('the interval grows with the swarm, and with the time for which a peer stays alone', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()
   const interval = () => w.announce(ann, 'ann')[0]!.interval
-  assert.deepEqual(Array.from({ length: 6 }, interval), [10, 20, 40, 80, 120, 120])
+  const lonelyIntervals = [0, 0, 0, 0, 20, 40, 60, 120, 120].map((seconds) => {
+    w.nowMs += 1000 * seconds
+    return interval()
+  })
+  assert.deepEqual(lonelyIntervals, [10, 10, 10, 10, 10, 30, 60, 120, 120])
   const intervals = [1, 49, 500].map((others) => joinMany(w, others) && interval())
   assert.deepEqual(intervals, [10, 50, 120])
+})
+
+test('a peer that applies a shorter interval one announce late is neither late nor expired', (t) => {
+  const w = new Fixture(t)
+  const ann = new FakeClient()
+  w.announce(ann, 'ann')
+  w.nowMs += 240_000
+  assert.equal(w.announce(ann, 'ann')[0]!.interval, 120)
+  w.announce(new FakeClient(), 'bob')
+  for (let i = 0; i < 3; i++) assert.equal(w.announce(ann, 'ann')[0]!.interval, 10)
+  w.advanceSeconds(120)
+  const peers = [...w.registry.peers()].map((peer) => [peer.infoHashAndPeerId.slice(20, 23), peer.isLate])
+  assert.deepEqual(peers, [['ann', false]])
+})
+
+test("a page's intervals grow with its swarms, and its first ones are taken back when it has very many", (t) => {
+  const w = new Fixture(t)
+  const ann = new FakeClient()
+  const intervals = Array.from({ length: 42 }, (_, i) =>
+    w.announce(ann, 'ann', offers(...'12345'), `${i}`.padEnd(20)).map(({ interval }) => interval),
+  )
+  assert.deepEqual(intervals.slice(0, 7), [[10], [10], [10], [14], [17], [20], [120]])
+  assert.deepEqual(intervals.slice(39), [[120], Array(7).fill(120), [120]])
 })
 
 test('10,000 peers in small swarms share the budget evenly, and one network cannot use it up', () => {
@@ -134,7 +161,10 @@ test('the upkeep visits no idle peer before it is due, except one for the heartb
 test("another connection cannot shorten a peer's interval, which would make it expire", (t) => {
   const w = new Fixture(t)
   const [ann, impostor] = [new FakeClient(), new FakeClient()]
-  for (let i = 0; i < 5; i++) w.announce(ann, 'ann')
+  for (let i = 0; i < 5; i++) {
+    w.advanceSeconds(60)
+    w.announce(ann, 'ann')
+  }
   w.announce(impostor, 'impostor')
   w.announce(impostor, 'ann')
   w.tracker.onClientClosed(impostor)

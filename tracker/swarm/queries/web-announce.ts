@@ -38,11 +38,33 @@ import { TIME_BUCKET_MS } from '../table/layout.ts'
 import { sizeOfPair, sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
 import { type AnnounceDecision, Announcer } from './announce.ts'
-import { MAX_CANDIDATES, RecipientOrder } from './offer-recipients.ts'
+import { MAX_CANDIDATES, type OfferHistory, RecipientOrder } from './offer-recipients.ts'
 import { unitOfHandle } from './peer-selection.ts'
 
 /** Maximum number of peers that are selected to receive the WebRTC offers of one announce. */
 export const MAX_OFFER_RECIPIENTS = 32
+/** The table's key of a browser is the end of its peer ID. */
+const SUFFIX_BYTES = 2 * IPV6_ENDPOINT_UINT16S
+const scratchSuffix = new Uint16Array(IPV6_ENDPOINT_UINT16S)
+
+/**
+ * Returns a hash of a peer ID, by which offers are remembered, because strings take several times as long. A
+ * collision only changes the order of recipients.
+ */
+export function pageIdOf(peerId: string): number {
+  for (let n = 0; n < IPV6_ENDPOINT_UINT16S; n++)
+    scratchSuffix[n] = peerId.charCodeAt(2 * n + 2) | (peerId.charCodeAt(2 * n + 3) << 8)
+  return pageIdAt(scratchSuffix, 0)
+}
+
+function pageIdAt(suffixes: Uint16Array, position: number): number {
+  let hash = 0
+  for (let n = 0; n < IPV6_ENDPOINT_UINT16S; n++) {
+    hash = Math.imul(hash ^ suffixes[position * IPV6_ENDPOINT_UINT16S + n]!, 0x9e3779b1)
+    hash ^= hash >>> 15
+  }
+  return hash >>> 2
+}
 
 /** Writes the change record of a WebSocket peer. `peerId` and `infoHash` have 20 bytes each. */
 export function writeWebChangeRecord(
@@ -66,6 +88,7 @@ export function writeWebChangeRecord(
 export type OfferRecipient = {
   /** 20 bytes as Latin-1 characters. */
   readonly peerId: string
+  readonly pageId: number
   /** The bits of the replicas that hold a socket of it. */
   readonly ownerMask: number
   /** The bit of the replica at which it connected first, or 0 if that is unknown. */
@@ -74,11 +97,26 @@ export type OfferRecipient = {
   readonly detail: number
 }
 
+/**
+ * True if a peer has a socket at this replica, but another of its replicas is to choose it. Pages that list
+ * several replicas announce at all of them at once, and those offers should go to different pages.
+ */
+function isLeftToOtherReplica(ownerMask: number, ownBit: number, unit: number): boolean {
+  if (ownerMask === ownBit || (ownerMask & ownBit) === 0) return false
+  const bits: number[] = []
+  for (let rest = ownerMask; rest !== 0; rest &= rest - 1) bits.push(rest & -rest)
+  return bits[unit % bits.length] !== ownBit
+}
+
 export class WebAnnouncer extends Announcer {
   /** The peers that the last announce selected for its offers, the best first. */
   recipients: OfferRecipient[] = []
   /** The number of browsers in the swarm of the last announce, with its client and without late ones. */
   browserCount = 1
+  /** The bits of the replicas at which the client of the last announce is stored. */
+  clientOwnerMask = 0
+  /** The history of the next announce's client. */
+  history: OfferHistory = { metAtMs: () => 0, isBusy: () => false }
   private readonly order: RecipientOrder
   private readonly selectedPeerSlots = new Int32Array(MAX_CANDIDATES)
   private readonly peerIdSuffixes = new Uint16Array(MAX_CANDIDATES * IPV6_ENDPOINT_UINT16S)
@@ -129,6 +167,7 @@ export class WebAnnouncer extends Announcer {
   override buildResponse(words: Int32Array, at: number, want: number): boolean {
     this.recipients = []
     this.browserCount = 1
+    this.clientOwnerMask = 0
     return super.buildResponse(words, at, want, 0, this.peerIdSuffixes, 0, this.selectedPeerSlots)
   }
 
@@ -214,6 +253,7 @@ export class WebAnnouncer extends Announcer {
     const { peers6, extensionRecords } = this.store
     const storedCount = e < 0 ? 0 : sizeOfPair(extensionRecords, e + EXTENSION.offsets.web)
     this.browserCount = storedCount + (this.clientPeerSlot < 0 ? 1 : 0)
+    this.clientOwnerMask = this.clientPeerSlot < 0 ? 0 : ownerReplicaMaskOf(peers6, this.clientPeerSlot)
     if (want <= 0 || e < 0 || isLeave(words[at]!)) return
     const w = this.selector
     w.isClientSeeder = isSeeder(words[at]!)
@@ -227,15 +267,22 @@ export class WebAnnouncer extends Announcer {
     const limit = w.isClientSeeder ? Math.min(MAX_CANDIDATES, leechers) : MAX_CANDIDATES
     if (limit === 0) return
     w.writeRandomPeers(peers6, extensionRecords, e + EXTENSION.offsets.web, limit, this.peerIdSuffixes, 0)
-    const { order, selectedPeerSlots } = this
-    order.begin(words[at + CHANGE.offsets.key]!)
-    for (let i = 0; i < w.selectedSlotCount; i++)
-      order.add(i, peers6.detailOf(unitOfHandle(selectedPeerSlots[i]!), BROWSER_DETAIL_OFFSET))
-    this.browserCount -= order.lateCount
+    const { order, selectedPeerSlots, history } = this
     const ownBit = this.localReplicaOwnerBit
-    const isLocal = (i: number) =>
-      (ownerReplicaMaskOf(peers6, unitOfHandle(selectedPeerSlots[i]!)) & ownBit) !== 0
-    this.recipients = order.take(want, isLocal).map((i) => this.recipientAt(i))
+    order.begin()
+    for (let i = 0; i < w.selectedSlotCount; i++) {
+      const unit = unitOfHandle(selectedPeerSlots[i]!)
+      const isReserve = isLeftToOtherReplica(ownerReplicaMaskOf(peers6, unit), ownBit, unit)
+      order.add(i, peers6.detailOf(unit, BROWSER_DETAIL_OFFSET), isReserve)
+    }
+    this.browserCount -= order.lateCount
+    const positions = order.take(want, words[at + CHANGE.offsets.key]!, {
+      metAtMs: history.metAtMs,
+      isBusy: history.isBusy,
+      pageIdOf: (i) => pageIdAt(this.peerIdSuffixes, i),
+      isLocal: (i) => (ownerReplicaMaskOf(peers6, unitOfHandle(selectedPeerSlots[i]!)) & ownBit) !== 0,
+    })
+    this.recipients = positions.map((i) => this.recipientAt(i))
   }
 
   /** Describes the peer with this position among those that the selector has written. */
@@ -243,14 +290,14 @@ export class WebAnnouncer extends Announcer {
     const { peers6 } = this.store
     const unit = unitOfHandle(this.selectedPeerSlots[position]!)
     const prefix = peerIdPrefixOf(peers6, unit)
-    const suffixBytes = 2 * IPV6_ENDPOINT_UINT16S
     const suffix = this.peerIdSuffixBytes.toString(
       'latin1',
-      position * suffixBytes,
-      (position + 1) * suffixBytes,
+      position * SUFFIX_BYTES,
+      (position + 1) * SUFFIX_BYTES,
     )
     return {
       peerId: String.fromCharCode(prefix & 0xff, prefix >>> 8) + suffix,
+      pageId: pageIdAt(this.peerIdSuffixes, position),
       ownerMask: ownerReplicaMaskOf(peers6, unit),
       firstOwnerBit: firstOwnerBitOf(peers6, unit),
       detail: peers6.detailOf(unit, BROWSER_DETAIL_OFFSET),

@@ -188,14 +188,14 @@ export const SWARM_RULES: readonly Rule[] = [
       const first = await cell.join()
       const second = await cell.join({ peerId: first.fields.peerId })
       const sender = await cell.join()
-      const offers = [{ offer_id: 'o'.repeat(20), offer: { type: 'offer', sdp: 'sdp' } }]
-      await sender.succeeds('served', { offers })
+      const newOffers = () => [{ offer_id: crypto.randomUUID(), offer: { type: 'offer', sdp: 'sdp' } }]
+      await sender.succeeds('served', { offers: newOffers() })
       // An offer arrives before the response to a later announce.
       for (const client of [first, second]) await client.succeeds('served')
       assert.deepEqual([first.connection.offers!.length, second.connection.offers!.length], [1, 0])
       first.connection.close()
       await until('the second connection gets offers', WAIT_MS, async () => {
-        await sender.succeeds('served', { offers })
+        await sender.succeeds('served', { offers: newOffers() })
         return second.connection.offers!.length > 0
       })
     },

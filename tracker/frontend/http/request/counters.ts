@@ -21,8 +21,8 @@ export const HTTP_COUNTER_HELP = {
   sessions: 'HTTP/2 connections',
   sessionsTimedOut: 'HTTP/2 connections closed for being idle or not reading responses',
   webSockets: 'Connections upgraded to WebSocket',
-  webSocketsRefused: 'WebSockets rejected with 503 at --max-websockets',
-  webSocketsEvicted: 'WebSockets closed at --max-websockets to make room for a client with fewer',
+  webSocketsRefused: 'WebSockets rejected with 503 at their limit',
+  webSocketsEvicted: 'WebSockets closed at their limit to make room for a client with fewer',
   deniedOrigin: 'WebSockets rejected or closed because their origin is not in the setting allow-origins',
   tls: 'TLS connections',
   tlsFailed:

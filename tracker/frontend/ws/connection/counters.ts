@@ -24,6 +24,8 @@ export const WEB_COUNTERS = {
   offersOverBudget: 'Offers dropped because too many waited for a commit',
   offersWithoutRecipient: 'Offers for which the swarm had no other browser, or only seeders for a seeder',
   offersCrossing: 'Offers held back because an offer from their recipient was in flight',
+  offersRepeated: 'Repeats of offers that await an answer',
+  offersPassedOn: 'Unanswered offers passed to another browser',
   offersUnreachable: 'Offers whose recipient had left, did not read, or was on an unreachable replica',
   offersLostInRelay: 'Offers that the link to another replica dropped',
   answersDelivered: 'Answers sent to a browser',

@@ -119,7 +119,7 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   const w = new Fixture()
   await w.listen(t)
   const [alive, dead] = [await w.connectClient(), await w.connectClient({ autoPong: false })]
-  for (const client of w.clients) client.hasRemotePeers = true
+  for (const client of w.clients) client.remotePeerCount = 1
   const pinged = once(alive, 'ping')
   w.advanceSeconds(31)
   await pinged
@@ -129,7 +129,7 @@ test('keeps clients that respond to pings, and closes unresponsive ones and thos
   w.advanceSeconds(31)
   await w.waitUntil(() => w.closedCount === 1)
   assert.deepEqual([w.sockets.size, w.counts.closedIdle, alive.readyState], [1, 1, alive.OPEN])
-  w.clients[0]!.hasRemotePeers = false
+  w.clients[0]!.remotePeerCount = 0
   w.advanceSeconds(61)
   await w.waitUntil(() => w.closedCount === 2)
   assert.equal(w.counts.closedIdle, 2)
@@ -154,10 +154,10 @@ test('keeps the socket of a page whose peer has expired, until it has been silen
   const w = new Fixture()
   await w.listen(t)
   const socket = await w.connectClient()
-  w.clients[0]!.hasRemotePeers = true
+  w.clients[0]!.remotePeerCount = 1
   socket.send('announce')
   await w.waitUntil(() => w.receivedMessages.length === 2)
-  w.clients[0]!.hasRemotePeers = false
+  w.clients[0]!.remotePeerCount = 0
   for (let seconds = 30; seconds < 360; seconds += 30) {
     const pinged = once(socket, 'ping')
     w.advanceSeconds(30)

@@ -11,7 +11,7 @@ import type { ClientIpAddress } from '../../../swarm/peers/browser-detail.ts'
 import { DueQueue } from '../../../threads/due-queue.ts'
 import { fitsBufferLimit } from '../../http/scheduling.ts'
 import type { WebSocketWorkBudget } from '../../http/websocket-upgrade.ts'
-import type { Client } from '../peers/registry.ts'
+import { type Client, peerCountOf } from '../peers/registry.ts'
 import type { WebCounts } from './counters.ts'
 
 /**
@@ -209,7 +209,7 @@ class WebSocketClient implements Client {
   isClosed = false
   credential = NO_PASSKEY
   passkey: string | null = null
-  hasRemotePeers = false
+  remotePeerCount = 0
   readonly announcedPeers: Client['announcedPeers'] = new Map()
   private readonly webSocket: WebSocket
   private readonly options: WebSocketsOptions
@@ -352,7 +352,7 @@ class WebSocketClient implements Client {
   }
 
   private get hasTorrent(): boolean {
-    return this.announcedPeers.size > 0 || this.hasRemotePeers
+    return peerCountOf(this) > 0
   }
 
   /**

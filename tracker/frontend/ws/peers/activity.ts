@@ -18,8 +18,13 @@ const MIN_LIFETIME_MS = 75_000
 const MAX_LIFETIME_MS = 300_000
 
 export class PeerActivity {
-  /** The interval that the peer was last given. */
-  intervalMs = MAX_INTERVAL_MS
+  /** The interval that the peer was last given, or 0 before its first response. */
+  intervalMs = 0
+  /**
+   * The time by which the next announce is due. Trystero applies each interval one announce late, and its
+   * further announces do not restart its timer. A shorter interval therefore never moves this forward.
+   */
+  private dueAtMs = 0
   private announcedAtMs: number
   /** The time of the last announce or answer. */
   private activeAtMs: number
@@ -30,10 +35,11 @@ export class PeerActivity {
     this.announcedAtMs = this.activeAtMs = nowMs
   }
 
-  /** Records an announce, even one that fails. Set `intervalMs` when it gets its response. */
+  /** Records an announce, even one that fails. */
   recordAnnounce(nowMs: number): void {
-    this.delayMs = Math.max(0, nowMs - this.announcedAtMs - this.intervalMs)
+    this.delayMs = Math.max(0, nowMs - this.announcedAtMs - this.expectedGapMs)
     this.announcedAtMs = this.activeAtMs = nowMs
+    this.dueAtMs = Math.max(this.dueAtMs, nowMs + this.intervalMs)
   }
 
   recordAnswer(nowMs: number): void {
@@ -52,6 +58,10 @@ export class PeerActivity {
   }
 
   private get usualGapMs(): number {
-    return this.intervalMs + Math.min(this.delayMs, MAX_INTERVAL_MS)
+    return this.expectedGapMs + Math.min(this.delayMs, MAX_INTERVAL_MS)
+  }
+
+  private get expectedGapMs(): number {
+    return Math.max(this.intervalMs || MAX_INTERVAL_MS, this.dueAtMs - this.announcedAtMs)
   }
 }

@@ -3,7 +3,7 @@
 // supplies the time, in milliseconds.
 
 /** A peer may take 5 s to gather the ICE candidates of its answer. After this, it has ignored the offer. */
-const ANSWER_TIMEOUT_MS = 8000
+export const ANSWER_TIMEOUT_MS = 8000
 /** The time from an answer to an open connection. */
 const CONNECT_TIMEOUT_MS = 4000
 /** The time until a relayed offer has reached the other replica. */

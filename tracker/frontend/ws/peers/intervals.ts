@@ -9,19 +9,39 @@ import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import type { AddressKey } from '../../http/scheduling.ts'
 
 /** Trystero raises a shorter interval to this. */
-const MIN_INTERVAL_SECONDS = 10
+export const MIN_INTERVAL_SECONDS = 10
 /** An announce with its offers and answers takes up to a millisecond of CPU time. */
 export const SHORT_WEB_INTERVALS_PER_SECOND = 200
 /** The share of one IPv4 /24 or IPv6 /48. */
 const GRANTS_PER_NETWORK_PER_SECOND = 25
+/** Most libraries create five offers for an announce, and hold an `RTCPeerConnection` for each for 50 s. */
+export const USUAL_OFFER_COUNT = 5
+export const OFFER_LIFETIME_MS = 50_000
+/**
+ * A page that needs more offers to announce all its swarms once gets no short intervals. Chromium allows a
+ * page 500 connections, and frees a closed one only when it collects garbage, which an idle page rarely does.
+ */
+const MAX_OFFERS_WITH_SHORT_INTERVALS = 30
+const OFFERS_PER_PAGE_PER_SECOND = 1.5
+/** Above this, even the early announces of its first swarms could make a page hold more than 300 offers. */
+export const MAX_OFFERS_WITH_EARLY_ANNOUNCES = 200
 
 /**
  * Returns the interval that suits a swarm, in seconds. It lets the swarm announce about once per second.
- * `browserCount` includes the peer, and `previousSeconds` is its last interval if it was alone then too.
+ * `browserCount` includes the peer, and `aloneMs` is the time for which it has been the only one.
  */
-export function wantedIntervalSeconds(browserCount: number, previousSeconds = 0): number {
+export function swarmIntervalSeconds(browserCount: number, aloneMs: number): number {
   // A peer that stays alone has no link to repair, and a newcomer will send it an offer.
-  return Math.max(MIN_INTERVAL_SECONDS, browserCount > 1 ? browserCount : 2 * previousSeconds)
+  return Math.max(MIN_INTERVAL_SECONDS, browserCount, Math.floor(aloneMs / 2000))
+}
+
+/**
+ * Returns the shortest interval for a page that needs `offerCount` offers to announce all its swarms once.
+ */
+export function pageIntervalSeconds(offerCount: number): number {
+  return offerCount > MAX_OFFERS_WITH_SHORT_INTERVALS
+    ? Number.POSITIVE_INFINITY
+    : Math.ceil(offerCount / OFFERS_PER_PAGE_PER_SECOND)
 }
 
 export class ShortIntervalBudget {

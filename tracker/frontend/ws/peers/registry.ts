@@ -9,8 +9,9 @@ import { DueQueue } from '../../../threads/due-queue.ts'
 import { type AddressKey, addressKeyOf } from '../../http/scheduling.ts'
 import { PeerActivity } from './activity.ts'
 import { Handshakes } from './handshakes.ts'
+import { Meetings } from './meetings.ts'
 
-/** Maximum number of peers per replica. Each takes about 600 bytes. */
+/** Maximum number of peers per replica. Each takes 1 to 3 KB. */
 export const MAX_PEERS_PER_REPLICA = 262_144
 /** An IPv4 address or IPv6 /64 can create this many peers until the registry is full. */
 const MIN_PEERS_PER_ADDRESS = 64
@@ -29,10 +30,15 @@ export interface Client {
   readonly passkey?: string | null
   /** The connection's peers, each with the state that this connection has last announced. */
   readonly announcedPeers: Map<WebPeer, AcceptedState>
-  /** True if the connection has peers in other shards. */
-  hasRemotePeers?: boolean
+  /** The number of the page's peers that are not in `announcedPeers`, because other shards have them. */
+  remotePeerCount?: number
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean
+}
+
+/** Returns the number of a connection's peers in all shards. */
+export function peerCountOf({ announcedPeers, remotePeerCount = 0 }: Client): number {
+  return announcedPeers.size + remotePeerCount
 }
 
 export function hasPasskey(client: Client): boolean {
@@ -71,9 +77,10 @@ export type WebPeer = {
   readonly activity: PeerActivity
   /** True if the peer was late at its last check. The table gets this value. */
   isLate: boolean
-  /** True if the peer was the only browser in its swarm at its last announce. */
-  wasAlone: boolean
+  /** The time since which each announce has found no other browser in the swarm, or null. */
+  aloneSinceMs: number | null
   readonly handshakes: Handshakes
+  readonly meetings: Meetings
 }
 
 /**
@@ -123,8 +130,9 @@ export class PeerRegistry {
         announcedState,
         activity: new PeerActivity(nowMs),
         isLate: false,
-        wasAlone: false,
+        aloneSinceMs: null,
         handshakes: new Handshakes(),
+        meetings: new Meetings(),
       }
       this.peersByKey.set(infoHashAndPeerId, peer)
     }

@@ -173,14 +173,35 @@ test('counts every offer once, as delivered, as relayed or with a reason', (t) =
   })
 })
 
-test('a flood of 1,900 peers from one network gets no more offers than one other network', (t) => {
-  const w = replicaOfCluster(t)
-  for (let i = 0; i < 1900; i++) w.addRemotePeer(`flood${i}`, { from: addressOf(`6.6.6.${i & 255}`) })
-  for (let i = 0; i < 19; i++) w.addRemotePeer(`honest${i}`, { from: addressOf(`9.9.${i}.9`) })
-  const sender = new FakeClient()
-  for (let i = 0; i < 200; i++) w.announce(sender, 'sender', offers('1'))
-  const flooded = takeRelayed(w).filter(({ to }) => to.startsWith('flood'))
-  assert.ok(flooded.length < 25 && new Set(flooded.map(({ to }) => to)).size > 1, `${flooded.length} of 200`)
+for (const networkCount of [1, 4, 20])
+  for (const offerCount of [1, 5])
+    test(`a flood takes under a third of ${offerCount} offers from 20 pages in ${networkCount} networks`, (t) => {
+      const w = replicaOfCluster(t)
+      for (let i = 0; i < 1900; i++) w.addRemotePeer(`flood${i}`, { from: addressOf(`6.6.6.${i & 255}`) })
+      const pages = Array.from({ length: 20 }, (_, i) => new FakeClient(`9.9.${i % networkCount}.${i}`))
+      for (const [i, page] of pages.entries()) w.announce(page, `honest${i}`)
+      for (let round = 0; round < 20; round++) {
+        w.advanceSeconds(10)
+        for (const [i, page] of pages.entries())
+          w.announce(page, `honest${i}`, offers(...'12345'.slice(-offerCount)))
+      }
+      const share = takeRelayed(w).length / w.counts.offers
+      assert.ok(share > 0 && share < 1 / 3, `the flood got a share of ${share}`)
+    })
+
+test('a repeated offer waits for the answer of its recipient, and then goes on to the rest of the room', (t) => {
+  const w = new Fixture(t)
+  const [ann, ...others] = Array.from({ length: 3 }, () => new FakeClient())
+  const offerCounts = () => others.map(({ received }) => received.length)
+  for (const [i, other] of others.entries()) w.announce(other, `other${i}`)
+  const offer = offers('1')
+  for (let i = 0; i < 4; i++) w.announce(ann!, 'ann', offer)
+  w.advanceSeconds(7)
+  assert.deepEqual([offerCounts(), w.counts.offersRepeated], [[1, 0], 3])
+  w.advanceSeconds(1)
+  assert.deepEqual([offerCounts(), w.counts.offersPassedOn], [[1, 1], 1])
+  w.advanceSeconds(60)
+  assert.deepEqual(offerCounts(), [1, 1], 'an offer stands only until the next announce is due')
 })
 
 test('most offers stay on their replica, but the first of each announce has no preference', (t) => {
@@ -188,7 +209,10 @@ test('most offers stay on their replica, but the first of each announce has no p
   for (let i = 0; i < 60; i++) w.addRemotePeer(`far${i}`, { from: addressOf(`9.9.${i}.9`) })
   for (let i = 0; i < 30; i++) w.announce(new FakeClient(`7.7.${i}.7`), `local${i}`)
   const sender = new FakeClient()
-  for (let i = 0; i < 100; i++) w.announce(sender, 'sender', FIVE_OFFERS)
+  for (let i = 0; i < 100; i++) {
+    w.nowMs += 5000
+    w.announce(sender, 'sender', FIVE_OFFERS)
+  }
   const relayed = takeRelayed(w)
   const firstCount = relayed.filter(({ offerId }) => offerId.startsWith('1')).length
   assert.ok(firstCount > 50 && relayed.length < 200, `${firstCount} first offers among ${relayed.length}`)

@@ -6,13 +6,19 @@
 // lists several replicas sends offers through each, so all of them get a notice of an offer to that page.
 
 import { encodeForwardedSignal, type Offer } from '@skep/wire/tracker/web-tracker.ts'
-import type { OfferRecipient, WebAnnouncer } from '../../../swarm/queries/web-announce.ts'
+import type { OfferHistory } from '../../../swarm/queries/offer-recipients.ts'
+import { type OfferRecipient, pageIdOf, type WebAnnouncer } from '../../../swarm/queries/web-announce.ts'
 import type { WebCounts } from '../connection/counters.ts'
-import type { Client, PeerRegistry, WebPeer } from '../peers/registry.ts'
+import type { PeerRegistry, WebPeer } from '../peers/registry.ts'
+import { OfferRates } from './offer-rates.ts'
 import type { Announce, Answer } from './offers.ts'
 import { decodeRelayBody, type Signal, type SignalRelay } from './relay.ts'
+import { StandingOffers } from './standing-offers.ts'
 
-type OfferFailure = 'offersCrossing' | 'offersUnreachable'
+/** A relayed offer counts as this many, because its recipient gets others that this replica does not see. */
+const RELAYED_OFFER_WEIGHT = 2
+
+type OfferFailure = 'offersCrossing' | 'offersUnreachable' | 'offersWithoutRecipient'
 
 export type SignalRouterOptions = {
   readonly counts: WebCounts
@@ -25,37 +31,79 @@ export type SignalRouterOptions = {
 
 export class SignalRouter {
   private readonly options: SignalRouterOptions
+  private readonly offerRates = new OfferRates()
+  private readonly standingOffers = new StandingOffers()
 
   constructor(options: SignalRouterOptions) {
     this.options = options
   }
 
-  /** Gives each offer to the first of the remaining recipients that can take it. */
+  historyOf(sender: WebPeer | undefined, nowMs: number): OfferHistory {
+    return {
+      metAtMs: (pageId) => sender?.meetings.metAtMs(pageId) ?? 0,
+      isBusy: (pageId) => this.offerRates.isBusy(pageId, nowMs),
+    }
+  }
+
+  /** Forwards the offers of an announce, except for a repeated one whose recipient may still answer. */
   forwardOffers(
-    { infoHash, peerId: from }: Announce,
+    announce: Announce,
     offers: readonly Offer[],
     recipients: readonly OfferRecipient[],
     nowMs: number,
   ): void {
     const { counts, registry } = this.options
-    const sender = registry.get(infoHash + from)
+    const sender = registry.get(announce.infoHash + announce.peerId)
+    if (sender !== undefined && offers.length === 1) {
+      const { meetings } = sender
+      const isRepeat = offers[0]!.id === meetings.lastOfferId
+      meetings.repeatsOffers ||= isRepeat
+      if (meetings.repeatsOffers) this.standingOffers.keep(sender, offers[0]!, recipients, nowMs)
+      if (isRepeat && nowMs < meetings.offerTakenUntilMs) return void counts.offersRepeated++
+    }
+    for (const reason of this.distribute(announce, sender, offers, recipients, nowMs)) counts[reason]++
+  }
+
+  /** Call several times per second. */
+  passOnStandingOffers(nowMs: number): void {
+    const { counts, registry } = this.options
+    for (const [sender, offer, recipients] of this.standingOffers.due(nowMs)) {
+      const key = sender.infoHashAndPeerId
+      const ids = { infoHash: key.slice(0, 20), peerId: key.slice(20) }
+      if (
+        registry.get(key) === sender &&
+        this.distribute(ids, sender, [offer], recipients, nowMs).length === 0
+      )
+        counts.offersPassedOn++
+    }
+  }
+
+  /**
+   * Gives each offer to the first of the remaining recipients that can take it. Returns why the rest failed.
+   */
+  private distribute(
+    { infoHash, peerId: from }: Pick<Announce, 'infoHash' | 'peerId'>,
+    sender: WebPeer | undefined,
+    offers: readonly Offer[],
+    recipients: readonly OfferRecipient[],
+    nowMs: number,
+  ): OfferFailure[] {
     const failures: OfferFailure[] = []
     let sentCount = 0
     for (const recipient of recipients) {
       const offer = offers[sentCount]
       if (offer === undefined) break
-      const failure = sender?.handshakes.hasOfferFrom(recipient.peerId, nowMs)
+      const to = recipient.peerId
+      const failure = sender?.handshakes.hasOfferFrom(to, nowMs)
         ? 'offersCrossing'
-        : this.routeOffer(
-            signalOf('offer', infoHash, from, recipient.peerId, offer),
-            sender,
-            recipient,
-            nowMs,
-          )
-      if (failure === null) sentCount++
-      else failures.push(failure)
+        : this.routeOffer(signalOf('offer', infoHash, from, to, offer), sender, recipient, nowMs)
+      if (failure !== null) failures.push(failure)
+      else {
+        sentCount++
+        sender?.meetings.recordSentOffer(recipient.pageId, offer.id, nowMs)
+      }
     }
-    for (let i = 0; i < offers.length - sentCount; i++) counts[failures[i] ?? 'offersWithoutRecipient']++
+    return offers.slice(sentCount).map((_, i) => failures[i] ?? 'offersWithoutRecipient')
   }
 
   private routeOffer(
@@ -69,7 +117,8 @@ export class SignalRouter {
     const relayVia = (member: number): boolean => {
       if (!this.tryRelay(member, offer)) return false
       sender?.handshakes.recordRelayedOffer(offer.to, nowMs)
-      peer?.handshakes.recordOfferElsewhere(offer.from, nowMs)
+      this.offerRates.record(recipient.pageId, RELAYED_OFFER_WEIGHT, nowMs)
+      this.recordOfferElsewhere(peer, offer, nowMs)
       this.sendNotices(offer, recipient, member)
       return true
     }
@@ -81,6 +130,14 @@ export class SignalRouter {
     if (failure === null) this.sendNotices(offer, recipient, 0)
     if (failure !== 'offersUnreachable') return failure
     return announcer.otherMembersOf(recipient.ownerMask).some(relayVia) ? null : failure
+  }
+
+  /**
+   * Records an offer that its recipient gets through another replica. `peer` is the recipient at this one.
+   */
+  private recordOfferElsewhere(peer: WebPeer | undefined, { from }: Signal, nowMs: number): void {
+    peer?.handshakes.recordOfferElsewhere(from, nowMs)
+    peer?.meetings.recordMeeting(pageIdOf(from), nowMs)
   }
 
   /** Tells the recipient's other replicas of an offer, except the one that it was relayed to. */
@@ -95,6 +152,8 @@ export class SignalRouter {
     if (offer.to < offer.from && peer.handshakes.hasRelayedOfferTo(offer.from, nowMs)) return 'offersCrossing'
     if (!peer.connections[0]!.send(offer.message)) return 'offersUnreachable'
     peer.handshakes.recordReceivedOffer(offer.from, offer.offerId, viaMember, nowMs)
+    peer.meetings.recordMeeting(pageIdOf(offer.from), nowMs)
+    this.offerRates.record(pageIdOf(offer.to), 1, nowMs)
     this.options.counts.offersDelivered++
     return null
   }
@@ -106,7 +165,7 @@ export class SignalRouter {
     // This replica may not have applied the join of the offer's sender, so the table comes second.
     const viaMember = sender?.handshakes.recordAnswer(to, offer.id, nowMs) ?? 0
     if (this.tryRelay(viaMember, answer)) return
-    let isSent = this.deliverAnswer(answer)
+    let isSent = this.deliverAnswer(answer, nowMs)
     if (isSent && sender?.handshakes.hasOfferFrom(to, nowMs)) return
     for (const member of announcer.otherMembersOf(announcer.ownerMaskOf(infoHash, to)))
       isSent = this.tryRelay(member, answer) || isSent
@@ -114,10 +173,11 @@ export class SignalRouter {
   }
 
   /** Sends an answer on all connections of a peer, because only the peer knows which one sent the offer. */
-  private deliverAnswer({ infoHash, to, message }: Signal): boolean {
-    const connections: readonly Client[] = this.options.registry.get(infoHash + to)?.connections ?? []
+  private deliverAnswer({ infoHash, to, offerId, message }: Signal, nowMs: number): boolean {
+    const peer = this.options.registry.get(infoHash + to)
+    peer?.meetings.recordReceivedAnswer(offerId, nowMs)
     let isSent = false
-    for (const client of connections) isSent = client.send(message) || isSent
+    for (const client of peer?.connections ?? []) isSent = client.send(message) || isSent
     if (isSent) this.options.counts.answersDelivered++
     return isSent
   }
@@ -134,7 +194,10 @@ export class SignalRouter {
     for (const signal of decodeRelayBody(body)) {
       const peer = registry.get(signal.infoHash + signal.to)
       if (signal.type === 'notice') {
-        peer?.handshakes.recordOfferElsewhere(signal.from, nowMs)
+        this.recordOfferElsewhere(peer, signal, nowMs)
+        registry
+          .get(signal.infoHash + signal.from)
+          ?.meetings.recordSentOffer(pageIdOf(signal.to), signal.offerId, nowMs)
         continue
       }
       counts.relaysReceived++
@@ -143,7 +206,7 @@ export class SignalRouter {
         const failure =
           peer === undefined ? 'offersUnreachable' : this.deliverOffer(peer, signal, member, nowMs)
         if (failure !== null) counts[failure]++
-      } else if (!this.deliverAnswer(signal)) counts.answersUndelivered++
+      } else if (!this.deliverAnswer(signal, nowMs)) counts.answersUndelivered++
     }
   }
 

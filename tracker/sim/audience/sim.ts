@@ -1,0 +1,21 @@
+// Entry point of `npm run sim -- audience`.
+
+import { Random } from '@skep/testing/sim/random.ts'
+import { runSimulator, simulatorCommand } from '@skep/testing/sim/simulator.ts'
+import { AUDIENCE_KINDS } from './audiences.ts'
+import { checkAudience } from './run.ts'
+
+await runSimulator({
+  command: simulatorCommand('audience', 'Let models of the browser libraries meet through the tracker.'),
+  async run({ seed }, trace) {
+    const random = new Random(seed)
+    const [kind, create] = random.pick(Object.entries(AUDIENCE_KINDS))
+    const audience = create(random)
+    const { run, violations } = await checkAudience(audience, seed, trace)
+    return {
+      violation: violations.length === 0 ? null : violations.join('; '),
+      details: [`${kind}: ${JSON.stringify({ ...audience, pages: audience.pages.length })}`],
+      counts: { [`audiences of a ${kind}`]: 1, pages: run.pages.length },
+    }
+  },
+})
