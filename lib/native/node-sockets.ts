@@ -3,7 +3,14 @@
 
 import type { Socket as UdpSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { type AddressInfo, createServer, type OnReadOpts, Socket, type SocketConstructorOpts } from 'node:net'
+import {
+  type AddressInfo,
+  createServer,
+  type OnReadOpts,
+  type Server,
+  Socket,
+  type SocketConstructorOpts,
+} from 'node:net'
 import { hasNativeCalls } from './koffi.ts'
 import { localPortOf } from './sockets.ts'
 
@@ -13,7 +20,7 @@ const SELF_CHECK_TIMEOUT_MS = 2000
  * Returns the file descriptor of a bound socket. Returns null without native calls, or unless the kernel
  * confirms that the descriptor has the socket's port.
  */
-export function descriptorOf(socket: Socket | UdpSocket): number | null {
+export function descriptorOf(socket: Socket | Server | UdpSocket): number | null {
   const key = Object.getOwnPropertySymbols(socket).find(({ description }) => description === 'state symbol')
   const fd: unknown = (key ? Reflect.get(socket, key)?.handle : Reflect.get(socket, '_handle'))?.fd
   if (typeof fd !== 'number' || !hasNativeCalls()) return null

@@ -41,6 +41,7 @@ export const SOCKET_OPTIONS = {
   IPV6_PKTINFO: [41, 50],
   TCP_NODELAY: [6, 1],
   TCP_DEFER_ACCEPT: [6, 9],
+  TCP_INFO: [6, 11],
   TCP_CONGESTION: [6, 13],
   UDP_SEGMENT: [17, 103],
 } as const
@@ -117,6 +118,11 @@ export function receiveBufferBytesOf(fd: number): number {
 /** Returns the number of datagrams that the kernel has dropped (SK_MEMINFO_DROPS), or 0 if it is unknown. */
 export function receiveDropCountOf(fd: number): number {
   return readOption(fd, 'SO_MEMINFO')[8]! >>> 0
+}
+
+/** Returns the number of connections that a listening socket has not accepted yet (`tcpi_unacked`). */
+export function acceptQueueLengthOf(fd: number): number {
+  return readOption(fd, 'TCP_INFO')[6]!
 }
 
 /** Returns the number of written bytes that the TCP peer has not acknowledged, or 0 if it is unknown. */

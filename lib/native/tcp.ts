@@ -50,11 +50,12 @@ export type DescriptorHandler = {
    * discards its exceptions and does not run its microtasks.
    */
   onDescriptorsReady(): void
-  /** `clientIp` has 4 or 16 bytes, and is valid only until the next call into this module. */
-  onDescriptor(descriptor: Descriptor, clientIp: Uint8Array): void
   /** Called when a connection cannot be accepted for lack of descriptors or memory. */
   refuseConnections(): void
 }
+
+/** `clientIp` has 4 or 16 bytes, and is valid only until the next call into this module. */
+type AcceptCallback = (descriptor: Descriptor, clientIp: Uint8Array) => void
 
 /** An epoll instance with the listening sockets and the idle connections of one port. */
 export class DescriptorPoller {
@@ -77,6 +78,10 @@ export class DescriptorPoller {
     this.handler.onDescriptorsReady()
   }
 
+  get watchedCount(): number {
+    return this.callbacksByFd.size
+  }
+
   /** Lets new connections and input accumulate for `ms` milliseconds. */
   pause(ms: number): void {
     this.watcher.stop()
@@ -84,7 +89,7 @@ export class DescriptorPoller {
   }
 
   /** Listens on a socket, and returns a function that closes it. Throws an error with an errno `code`. */
-  listen(bound: BoundSocket, backlog: number): () => void {
+  listen(bound: BoundSocket, backlog: number, onAccept: AcceptCallback): () => void {
     const fd = bound.fd()
     const stop = (): void => {
       this.unwatch(fd)
@@ -96,7 +101,7 @@ export class DescriptorPoller {
       setOptions(fd, { TCP_NODELAY: 1, TCP_DEFER_ACCEPT: 1 })
       checked(listen(fd, backlog), 'listen')
       checked(
-        this.watch(fd, () => this.accept(fd)),
+        this.watch(fd, () => this.accept(fd, onAccept)),
         'epoll_ctl',
       )
     } catch (error) {
@@ -118,12 +123,12 @@ export class DescriptorPoller {
     return n
   }
 
-  private accept(listener: number): void {
+  private accept(listener: number, onAccept: AcceptCallback): void {
     scratch[SOCKADDR_LENGTH_WORD] = SOCKADDR_BYTES
     const fd = accept4(listener, scratchAddress, scratchAddress + SOCKADDR_BYTES, O_CLOEXEC | O_NONBLOCK)
     if (fd >= 0) {
       const clientIp = (scratch[0]! & 0xffff) === AF_INET ? ipv4Bytes : ipv6Bytes
-      this.handler.onDescriptor(new Descriptor(fd, this), clientIp)
+      onAccept(new Descriptor(fd, this), clientIp)
     } else if (OUT_OF_RESOURCES.includes(errno())) this.handler.refuseConnections()
   }
 

@@ -15,6 +15,8 @@ import { hostname } from 'node:os'
 import { pipeline } from 'node:stream'
 import { type ConnectRouter, createContextValues, type Interceptor } from '@connectrpc/connect'
 import { connectNodeAdapter } from '@connectrpc/connect-node'
+import { descriptorOf } from '@skep/native/node-sockets.ts'
+import { acceptQueueLengthOf } from '@skep/native/sockets.ts'
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import { HandshakeLimiter, ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
 import { METRICS_CONTENT_TYPE } from '@skep/runtime/prometheus.ts'
@@ -131,6 +133,8 @@ type Connection = {
   readonly presentedTokens: Map<string, VerifiedToken>
   /** True if the connection uses TLS. */
   usesTls: boolean
+  /** No request of the connection has arrived before this monotonic time, in milliseconds. */
+  inputSinceMs: number
   activeRequestCount: number
   idleTimer: NodeJS.Timeout | undefined
 }
@@ -183,6 +187,10 @@ export class ControlServer {
       void this.onRequest(this.connections.get(request.stream.session!), request, response),
   )
   private readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
+  private readonly acceptQueue = this.stallDetector.addQueue(() => {
+    const fd = descriptorOf(this.server)
+    return fd === null ? LISTEN_BACKLOG : acceptQueueLengthOf(fd)
+  })
   private readonly tokenRecheckTimer = new PeriodicClientSweeper(TOKEN_RECHECK_INTERVAL_MS, () => {
     this.stallDetector.tick(monotonicMs())
     this.closeRevokedConnections()
@@ -221,12 +229,12 @@ export class ControlServer {
   }
 
   private onConnection(socket: Socket): void {
-    this.stallDetector.noteQueuedInput()
     const address = socket.remoteAddress ?? ''
     const connection: Connection = {
       socket,
       address,
       usesTls: false,
+      inputSinceMs: this.stallDetector.dequeue(this.acceptQueue, monotonicMs()),
       presentedTokens: new Map(),
       activeRequestCount: 0,
       idleTimer: undefined,
@@ -258,6 +266,8 @@ export class ControlServer {
       start: () => {
         if (socket.destroyed) return
         this.unauthenticated.add(connection, address)
+        // A client sends no request before it has the server's part of the handshake.
+        connection.inputSinceMs = monotonicMs()
         this.tlsAcceptor!.accept(
           socket,
           hello,
@@ -308,12 +318,13 @@ export class ControlServer {
       request.destroy()
       return
     }
+    const arrivedAtMs = this.stallDetector.arrivalTimeMs(monotonicMs(), connection.inputSinceMs)
     const token = parseBearerToken(request.headers.authorization) ?? ''
     const canJudgeToken = await this.options.tokens.canJudge(token, connection.address)
     if (connection.socket.destroyed || request.socket.destroyed) return
     const direct =
       this.authenticateRequest(connection, request, canJudgeToken) ??
-      this.errorIfExpired(request) ??
+      this.errorIfExpired(request, arrivedAtMs) ??
       this.reserveBackup(request, response)
     if (direct !== null) {
       if (direct.responseDelayMs === undefined) this.sendNonRpcResponse(connection, request, response, direct)
@@ -379,9 +390,8 @@ export class ControlServer {
   }
 
   /** Rejects a change that is past its deadline, because its caller may have moved on at another replica. */
-  private errorIfExpired({ method, url = '' }: Request): NonRpcResponse | null {
-    const nowMs = monotonicMs()
-    const waitedMs = nowMs - this.stallDetector.arrivalTimeMs(nowMs)
+  private errorIfExpired({ method, url = '' }: Request, arrivedAtMs: number): NonRpcResponse | null {
+    const waitedMs = monotonicMs() - arrivedAtMs
     if (method !== 'POST' || waitedMs <= (this.options.requestTimeoutMs ?? Number.POSITIVE_INFINITY))
       return null
     // A call that is not audited has no deadline, because it changes nothing by itself.

@@ -15,7 +15,8 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
   /** True once the descriptor is closed or belongs to a socket. Its number may then be in use again. */
   disconnected = false
   readonly codec = null
-  readonly usesTls = false
+  readonly usesTls: boolean
+  readonly inputSinceMs: number
   readonly client: ClientAddress
   readonly isTrustedProxy: boolean
   readonly quota: AddressQuota
@@ -30,6 +31,8 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
     this.client = source.client
     this.isTrustedProxy = source.isTrustedProxy
     this.quota = source.quota
+    this.usesTls = source.usesTls
+    this.inputSinceMs = source.inputSinceMs
     this.owner = owner
   }
 
@@ -38,7 +41,9 @@ export class DirectConnection implements ResponseRecipient, ConnectionSource, Tr
     const { owner } = this
     const { closeAfterResponse, nextRequestOffset } = owner.fastPathParser
     this.closeAfterResponse = closeAfterResponse
-    const response = owner.router.routeFastPath(this, monotonicMs())
+    const nowMs = monotonicMs()
+    const arrivedAtMs = owner.stallDetector.arrivalTimeMs(nowMs, this.inputSinceMs)
+    const response = owner.router.routeFastPath(this, nowMs, arrivedAtMs)
     owner.workBudget.chargeWorkUnits(this.quota, workUnitsOf(nextRequestOffset, response.length))
     const unsent = response === '' ? null : this.descriptor.send(response, closeAfterResponse)
     // Most connections end here. Only the others need to count against the connection limits.

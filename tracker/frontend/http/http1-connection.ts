@@ -61,6 +61,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
   readonly client: ClientAddress
   readonly quota: AddressQuota
   readonly usesTls: boolean
+  readonly inputSinceMs: number
   /** True if TLS is required and this connection does not use it. */
   private readonly lacksRequiredTls: boolean
   /** Monotonic time of the last activity, in milliseconds. */
@@ -105,6 +106,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     this.isTrustedProxy = source.isTrustedProxy
     this.quota = source.quota
     this.usesTls = source.usesTls
+    this.inputSinceMs = source.inputSinceMs
     this.lacksRequiredTls = owner.tlsMode === 'required' && !source.usesTls
     this.owner = owner
     this.lastActiveMs = nowMs
@@ -131,7 +133,7 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     const now = monotonicMs()
     const mustWait = this.responsePending || this.backpressured || this.waitingForTimeSlice
     if (!mustWait || this.unprocessedInput === '')
-      this.inputArrivedAtMs = this.owner.stallDetector.arrivalTimeMs(now)
+      this.inputArrivedAtMs = this.owner.stallDetector.arrivalTimeMs(now, this.inputSinceMs)
     if (mustWait) {
       this.setUnprocessedInput(this.unprocessedInput + text)
       this.pauseReading()
@@ -305,7 +307,13 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     } else if (slowPathExchange.isRequestComplete || !needsBody)
       void this.sendSlowPathResponse(
         slowPathExchange,
-        owner.router.route({ head, body: slowPathExchange.takeParsedBody(), source: this, signal }),
+        owner.router.route({
+          head,
+          body: slowPathExchange.takeParsedBody(),
+          source: this,
+          arrivedAtMs: this.inputArrivedAtMs,
+          signal,
+        }),
       )
     else this.updateBufferedBytes()
     return at
@@ -388,6 +396,11 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     }
     const idle = this.unprocessedInput === '' && this.slowPathExchange === null
     this.requestStartMs = idle ? 0 : this.requestStartMs || this.lastActiveMs
+    if (this.readingPaused && this.hasUnreadInputFromStall) {
+      // The client repeats the requests that got no response (RFC 9112, section 9.3.2).
+      this.respondAndClose('')
+      return
+    }
     if (this.readingPaused) {
       this.readingPaused = false
       this.socket.resume()
@@ -395,6 +408,16 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
     if (!this.clientHalfClosed) return
     if (idle) this.socket.end()
     else this.sendErrorAndClose(400)
+  }
+
+  /** True if more requests wait behind those that a stall has made expire. They may be just as old. */
+  private get hasUnreadInputFromStall(): boolean {
+    const { stallDetector, tracker } = this.owner
+    return (
+      this.socket.readableLength > 0 &&
+      stallDetector.hasStalledSince(this.inputArrivedAtMs) &&
+      tracker.pipeline.isExpired(this.inputArrivedAtMs)
+    )
   }
 
   /** Rejects a malformed or incomplete request and closes the connection. */

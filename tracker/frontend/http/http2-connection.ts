@@ -43,6 +43,8 @@ type Http2Exchange = {
   readonly stream: ServerHttp2Stream
   readonly head: RequestHead
   readonly openedAtMs: number
+  /** Time at which the request counts as having arrived, once it is scheduled. */
+  arrivedAtMs: number
   body: Buffer<ArrayBuffer>
   /** Time at which the response was written, in monotonic milliseconds, or 0 if it has not been written. */
   respondedAtMs: number
@@ -61,6 +63,7 @@ export class Http2Connection {
   private readonly session: ServerHttp2Session
   readonly isTrustedProxy: boolean
   readonly usesTls: boolean
+  readonly inputSinceMs: number
   private readonly owner: ConnectionOwner
   private readonly openExchanges = new Set<Http2Exchange>()
   /** Requests that wait for work budget in a later event loop iteration, oldest first. */
@@ -82,6 +85,7 @@ export class Http2Connection {
     this.quota = source.quota
     this.isTrustedProxy = source.isTrustedProxy
     this.usesTls = source.usesTls
+    this.inputSinceMs = source.inputSinceMs
     this.owner = owner
     this.lastActiveMs = nowMs
     socket.unshift(Buffer.from(first, 'latin1'))
@@ -124,6 +128,7 @@ export class Http2Connection {
       stream,
       head: requestHeadOf(requestHeaders),
       openedAtMs: now,
+      arrivedAtMs: now,
       body: Buffer.alloc(0),
       respondedAtMs: 0,
       isRequestComplete: false,
@@ -156,6 +161,7 @@ export class Http2Connection {
   private schedule(exchange: Http2Exchange): void {
     if (exchange.isScheduled) return
     exchange.isScheduled = true
+    exchange.arrivedAtMs = this.owner.stallDetector.arrivalTimeMs(monotonicMs(), this.inputSinceMs)
     this.deferredExchanges.push(exchange)
     if (!this.waitingForTimeSlice) this.runTimeSlice()
   }
@@ -177,7 +183,7 @@ export class Http2Connection {
   }
 
   private serve(exchange: Http2Exchange): void {
-    const { stream, head, body } = exchange
+    const { stream, head, body, arrivedAtMs } = exchange
     this.hasSentAnyResponse = true
     const target = headerValue(head.headerFields, ':path')
     this.owner.workBudget.chargeWorkUnits(
@@ -187,7 +193,7 @@ export class Http2Connection {
     const aborter = new AbortController()
     stream.once('close', () => aborter.abort())
     void this.owner.router
-      .route({ head, body, source: this, signal: aborter.signal })
+      .route({ head, body, source: this, arrivedAtMs, signal: aborter.signal })
       .then((response) =>
         response.body instanceof Uint8Array
           ? this.respond(exchange, response, response.body)

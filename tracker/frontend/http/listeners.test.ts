@@ -3,11 +3,13 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { test } from 'node:test'
+import { StallDetector } from '../../threads/stall-detector.ts'
 import { Listeners } from './listeners.ts'
 
 test('listens again after it ran out of descriptors while it was reopening', async (t) => {
   const listeners = new Listeners(['127.0.0.1'], 0, {
     onDescriptorsReady: () => {},
+    stallDetector: new StallDetector(0),
     onDescriptor: () => {},
     onConnection: (socket) => socket.destroy(),
     refuseConnections: () => {},

@@ -5,7 +5,13 @@
 import { once } from 'node:events'
 import { type AddressInfo, BoundSocket, createServer, type Server, type Socket } from 'node:net'
 import { hasNativeCalls } from '@skep/native/koffi.ts'
-import { type DescriptorHandler, DescriptorPoller, MAX_EVENTS_PER_ITERATION } from '@skep/native/tcp.ts'
+import { acceptQueueLengthOf } from '@skep/native/sockets.ts'
+import {
+  type Descriptor,
+  type DescriptorHandler,
+  DescriptorPoller,
+  MAX_EVENTS_PER_ITERATION,
+} from '@skep/native/tcp.ts'
 import {
   type BatchDelay,
   DELAY_FACTORS,
@@ -13,6 +19,7 @@ import {
   nextBatchAtMs,
   nextBatchDelay,
 } from '../../threads/batch-delay.ts'
+import type { InputQueue, StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { ListenError } from './listen-error.ts'
 
@@ -23,8 +30,11 @@ export const WRITE_HIGH_WATER_MARK_BYTES = 4096
 export const SOCKET_OPTIONS = { allowHalfOpen: true, highWaterMark: WRITE_HIGH_WATER_MARK_BYTES }
 
 type ListenerHandler = DescriptorHandler & {
+  readonly stallDetector: StallDetector
+  /** `clientIp` has 4 or 16 bytes, and is valid only until the descriptor is used. */
+  onDescriptor(descriptor: Descriptor, clientIp: Uint8Array, arrivedAtMs: number): void
   /** Called instead of `onDescriptor` if Node.js accepts the connections. */
-  onConnection(socket: Socket): void
+  onConnection(socket: Socket, arrivedAtMs: number): void
   /** Called if a listening socket fails after it was opened. */
   reportListenerFailure(error: Error): void
 }
@@ -43,12 +53,17 @@ export class Listeners {
   isRefusingConnections = false
   private isReopeningListeners = false
   private pollDelay: BatchDelay
+  /** The poller's ready descriptors, or without a poller the accept queues, whose lengths are then unknown. */
+  private readonly readyQueue: InputQueue
 
   constructor(hosts: readonly string[], port: number, handler: ListenerHandler, batchDelayMs = 0) {
     this.pollDelay = idleBatchDelay(batchDelayMs * DELAY_FACTORS.httpPoll)
     this.requestedHosts = hosts
     this.port = port
     this.handler = handler
+    this.readyQueue = handler.stallDetector.addQueue(
+      () => this.poller?.watchedCount ?? hosts.length * LISTEN_BACKLOG,
+    )
   }
 
   /** Starts listening, with system calls if possible. Rejects with a ListenError. */
@@ -73,9 +88,13 @@ export class Listeners {
     const startMs = monotonicMs()
     const count = this.poller?.dispatch()
     if (!count) return
+    const { stallDetector } = this.handler
+    stallDetector.dequeue(this.readyQueue, startMs, count)
+    const isEmpty = count < MAX_EVENTS_PER_ITERATION
+    if (isEmpty) this.readyQueue.oldCount = 0
     this.pollDelay = nextBatchDelay(this.pollDelay, count, startMs, undelayedUntilMs)
     const delayMs = nextBatchAtMs(this.pollDelay) - monotonicMs()
-    if (delayMs >= 1 && count < MAX_EVENTS_PER_ITERATION) this.poller!.pause(delayMs)
+    if (delayMs >= 1 && isEmpty && !stallDetector.isDraining) this.poller!.pause(delayMs)
   }
 
   /** Serves the connections that have accumulated, which closing the listening sockets would reset. */
@@ -85,6 +104,7 @@ export class Listeners {
 
   private async listen(host: string): Promise<void> {
     const { handler, poller } = this
+    const { stallDetector } = handler
     const address = {
       host,
       port: this.port,
@@ -93,14 +113,22 @@ export class Listeners {
     let listener: BoundSocket | Server
     if (poller === null) {
       const server = createServer({ ...SOCKET_OPTIONS, noDelay: true }, (socket) =>
-        handler.onConnection(socket),
+        handler.onConnection(socket, stallDetector.dequeue(this.readyQueue, monotonicMs())),
       )
       await once(server.listen({ ...address, backlog: LISTEN_BACKLOG }), 'listening')
       listener = server.on('error', handler.reportListenerFailure)
       this.closers.push(() => server.close())
     } else {
       listener = new BoundSocket(address)
-      this.closers.push(poller.listen(listener, LISTEN_BACKLOG))
+      const fd = listener.fd()
+      const close = poller.listen(listener, LISTEN_BACKLOG, (descriptor, clientIp) =>
+        handler.onDescriptor(descriptor, clientIp, stallDetector.dequeue(acceptQueue, monotonicMs())),
+      )
+      const acceptQueue = stallDetector.addQueue(() => acceptQueueLengthOf(fd))
+      this.closers.push(() => {
+        stallDetector.removeQueue(acceptQueue)
+        close()
+      })
     }
     this.port = (listener.address() as AddressInfo).port
   }

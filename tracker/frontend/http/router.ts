@@ -33,6 +33,8 @@ export type HttpRequest = {
   /** The request body. Only RPCs use it. */
   readonly body: Uint8Array<ArrayBuffer>
   readonly source: ConnectionSource
+  /** The monotonic time from which the request's deadline counts, in milliseconds. */
+  readonly arrivedAtMs: number
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal
 }
@@ -76,7 +78,7 @@ export class Router {
   routeFastPath(
     connection: ConnectionSource & ResponseRecipient,
     nowMs: number,
-    arrivedAtMs?: number,
+    arrivedAtMs: number,
   ): string {
     const { tracker, fastPathParser: request } = this.owner
     // A request without a query is a load balancer's health check.
@@ -144,7 +146,7 @@ export class Router {
     }
     if (route !== null) {
       const kind = route.name === 'announce' ? ANNOUNCE_REQUEST : SCRAPE_REQUEST
-      return this.routeToTracker(kind, appendPasskeyToQuery(query, route.passkey), client, request.signal)
+      return this.routeToTracker(kind, appendPasskeyToQuery(query, route.passkey), client, request)
     }
     // An info_hash on a path other than /announce or /scrape means that the announce URL is wrong. Respond
     // with a bencoded failure reason, which clients display.
@@ -157,7 +159,7 @@ export class Router {
   }
 
   private async routeRpc(
-    { head, body, source, signal }: HttpRequest,
+    { head, body, source, arrivedAtMs, signal }: HttpRequest,
     client: ClientAddress | null,
   ): Promise<HttpResponse> {
     const { rpc, httpCounters, onError } = this.owner
@@ -172,7 +174,17 @@ export class Router {
       return toHttpResponse(connectErrorResponse(404, 'unimplemented', `unknown method ${path} on this port`))
     try {
       return toHttpResponse(
-        await rpc.handle({ httpVersion, method, path, headerFields, body, client, usesTls, signal }),
+        await rpc.handle({
+          httpVersion,
+          method,
+          path,
+          headerFields,
+          body,
+          client,
+          usesTls,
+          arrivedAtMs,
+          signal,
+        }),
       )
     } catch (error) {
       onError(error)
@@ -184,7 +196,7 @@ export class Router {
     kind: number,
     query: string,
     client: ClientAddress | null,
-    signal: AbortSignal,
+    { arrivedAtMs, signal }: HttpRequest,
   ): Promise<HttpResponse> {
     const { tracker } = this.owner
     return new Promise((resolve) => {
@@ -195,7 +207,7 @@ export class Router {
         },
         respond: (...response) => resolve(bencodedHttpResponse(...response)),
       }
-      if (tracker.tryRespondNow(kind, query, 0, query.length, client, responder, monotonicMs()))
+      if (tracker.tryRespondNow(kind, query, 0, query.length, client, responder, monotonicMs(), arrivedAtMs))
         responder.respond(
           tracker.lastResponseStatus,
           tracker.lastResponseBody,

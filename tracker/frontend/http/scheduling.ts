@@ -59,6 +59,8 @@ export type ConnectionSource = {
   readonly quota: AddressQuota
   /** True if the connection uses TLS. */
   readonly usesTls: boolean
+  /** No request of the connection has arrived before this monotonic time, in milliseconds. */
+  readonly inputSinceMs: number
 }
 
 /**

@@ -232,7 +232,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       deniedNetworks: this.deniedNetworks,
       servingState: this.servingState,
       httpCounters: this.httpCounters,
-      stallDetector: this.stallDetector,
       seed: (Math.random() * 2 ** 31) | 1,
     })
     const { tracker, httpCounters } = this
@@ -286,7 +285,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   onDescriptorsReady(): void {
-    this.stallDetector.noteQueuedInput()
     this.scheduleIterationEnd()
   }
 
@@ -294,7 +292,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
    * Serves a new connection without a socket if it has sent exactly one fast-path request and is within all
    * limits. Every other connection gets a socket, so that only `onConnection` rejects or defers one.
    */
-  onDescriptor(descriptor: Descriptor, clientIp: Uint8Array): void {
+  onDescriptor(descriptor: Descriptor, clientIp: Uint8Array, inputSinceMs: number): void {
     const client = clientAddressFromBytes(clientIp)
     // This may process other requests, so it must precede the use of the shared parser.
     this.timeoutCheckTimer?.resumeNormalRate()
@@ -302,7 +300,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     const input = descriptor.receive()
     const isTrustedProxy = this.isTrusted(client)
     const quota = this.addressQuotas.get(client, isTrustedProxy)
-    const source = { client, isTrustedProxy, quota, usesTls: false }
+    const source = { client, isTrustedProxy, quota, usesTls: false, inputSinceMs }
     if (
       this.tlsMode !== 'required' &&
       fastPathParser.tryParseRequest(input, 0) &&
@@ -314,7 +312,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       this.httpCounters.connections++
       this.httpCounters.connectionsDirect++
       new DirectConnection(descriptor, source, this).processParsedRequest()
-    } else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS))
+    } else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS), inputSinceMs)
   }
 
   continueOnSocket(
@@ -329,8 +327,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     successor.finishPendingResponse(unsent, close)
   }
 
-  onConnection(socket: Socket): void {
-    this.stallDetector.noteQueuedInput()
+  onConnection(socket: Socket, inputSinceMs: number): void {
     const remote = socket.remoteAddress
     const client = remote === undefined ? null : parseAddress(remote)
     if (client === null || this.stopped) {
@@ -340,15 +337,15 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     }
     this.httpCounters.connections++
     this.timeoutCheckTimer?.resumeNormalRate()
-    if (this.isTrusted(client)) this.readProxyHeader(socket, client)
-    else this.admitConnection(socket, client, false)
+    if (this.isTrusted(client)) this.readProxyHeader(socket, client, inputSinceMs)
+    else this.admitConnection(socket, client, false, inputSinceMs)
   }
 
   /**
    * Reads an optional PROXY protocol header from a trusted proxy. If it names an untrusted address, the
    * connection counts against that address's connection limit.
    */
-  private readProxyHeader(socket: Socket, client: ClientAddress): void {
+  private readProxyHeader(socket: Socket, client: ClientAddress, inputSinceMs: number): void {
     const waiting = this.trackHandshake(socket, client, this.addressQuotas.get(client, true))
     socket.on('error', () => socket.destroy())
     readProxyPreamble(socket, (preamble) => {
@@ -360,7 +357,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       }
       if (preamble.bytesAfterHeader.length > 0) socket.unshift(preamble.bytesAfterHeader)
       const sender = preamble.client ?? client
-      this.admitConnection(socket, sender, this.isTrusted(sender))
+      this.admitConnection(socket, sender, this.isTrusted(sender), inputSinceMs)
     })
   }
 
@@ -382,9 +379,14 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return tracked
   }
 
-  private admitConnection(socket: Socket, client: ClientAddress, isTrustedProxy: boolean): void {
+  private admitConnection(
+    socket: Socket,
+    client: ClientAddress,
+    isTrustedProxy: boolean,
+    inputSinceMs: number,
+  ): void {
     const quota = this.addressQuotas.get(client, isTrustedProxy)
-    const source = { client, isTrustedProxy, quota, usesTls: false }
+    const source = { client, isTrustedProxy, quota, usesTls: false, inputSinceMs }
     if (this.isDenied(source)) this.resetDeniedConnection(socket)
     else if (!this.connections.tryMakeRoomFor(source)) this.rejectOverPerIpLimit(socket)
     else this.addConnection(new Http1Connection(socket, source, this, monotonicMs()))
@@ -482,6 +484,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   ): void {
     const handshaking = this.trackHandshake(socket, client, quota)
     this.httpCounters.tls++
+    // A client sends no request before it has the server's part of the handshake.
+    const inputSinceMs = monotonicMs()
     this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
       if (secured === null) {
         this.httpCounters.tlsFailed++
@@ -489,7 +493,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
         return
       }
       this.connections.delete(handshaking)
-      const source = { client, quota, isTrustedProxy, usesTls: true }
+      const source = { client, quota, isTrustedProxy, usesTls: true, inputSinceMs }
       this.connections.add(new Http1Connection(secured, source, this, monotonicMs()))
     })
   }
@@ -601,7 +605,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   deferToNextIteration(task: Schedulable): void {
-    this.stallDetector.noteQueuedInput()
     this.deferredTasks.push(task)
   }
 

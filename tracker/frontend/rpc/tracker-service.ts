@@ -38,6 +38,7 @@ import { mayRead, type RpcPermission, TOKENS_OUTDATED_MESSAGE, throwReadDenied }
 import { type ProposePublication, Publisher } from './publisher.ts'
 import { CLUSTER_RPC_PREFIX, RPC_PATHS, RpcDispatcher, TRACKER_RPC_PREFIX } from './service.ts'
 
+const ARRIVAL_TIME_CONTEXT_KEY = createContextKey<number | undefined>(undefined)
 const CLIENT_ADDRESS_CONTEXT_KEY = createContextKey<ClientAddress | null>(null)
 const PERMISSION_CONTEXT_KEY = createContextKey<RpcPermission>('anonymous')
 const SIGNED_CALL_CONTEXT_KEY = createContextKey<SignedRpcFields | null>(null)
@@ -107,7 +108,7 @@ class TrackerService implements RpcHandler {
       })
       router.rpc(Tracker.method.publish, (request, context) => {
         const { values } = context
-        if (options.tracker.countIfExpired(monotonicMs()))
+        if (options.tracker.countIfExpired(monotonicMs(), values.get(ARRIVAL_TIME_CONTEXT_KEY)))
           throw new ConnectError(FAILURE_MESSAGES[EXPIRED]!, Code.Unavailable)
         return publisher.handle(
           request,
@@ -139,8 +140,9 @@ class TrackerService implements RpcHandler {
         codec.disconnected = true
         reject(ConnectError.from(signal.reason))
       })
-      if (tracker.tryRespondNow(kind, '', 0, 0, values.get(CLIENT_ADDRESS_CONTEXT_KEY), codec, monotonicMs()))
-        resolve(codec)
+      const client = values.get(CLIENT_ADDRESS_CONTEXT_KEY)
+      const arrivedAtMs = values.get(ARRIVAL_TIME_CONTEXT_KEY)
+      if (tracker.tryRespondNow(kind, '', 0, 0, client, codec, monotonicMs(), arrivedAtMs)) resolve(codec)
       scheduleIterationEnd()
     })
   }
@@ -156,7 +158,7 @@ class TrackerService implements RpcHandler {
       if (authorization !== '' && !(await this.options.canJudge(authorization, clientAddressText(request))))
         return connectErrorResponse(503, 'unavailable', TOKENS_OUTDATED_MESSAGE)
       if (request.path.startsWith(CLUSTER_RPC_PREFIX))
-        return this.options.tracker.countIfExpired(monotonicMs())
+        return this.options.tracker.countIfExpired(monotonicMs(), request.arrivedAtMs)
           ? connectErrorResponse(503, 'unavailable', FAILURE_MESSAGES[EXPIRED]!)
           : await this.options.serveControlApi(request)
       const permission = this.permissionOf(request)
@@ -169,6 +171,7 @@ class TrackerService implements RpcHandler {
       }
       const context = createContextValues()
         .set(CLIENT_ADDRESS_CONTEXT_KEY, request.client)
+        .set(ARRIVAL_TIME_CONTEXT_KEY, request.arrivedAtMs)
         .set(PERMISSION_CONTEXT_KEY, permission)
       context.set(SIGNED_CALL_CONTEXT_KEY, readCallSignature(request))
       return await this.dispatcher.handle(request, context)

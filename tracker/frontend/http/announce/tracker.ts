@@ -16,7 +16,6 @@ import { APPLIED, type ChangeCommitResult } from '../../../threads/outcome.ts'
 import { PendingChanges } from '../../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../../threads/producer.ts'
 import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
-import type { StallDetector } from '../../../threads/stall-detector.ts'
 import type { HttpCounts } from '../request/counters.ts'
 import { equalIntervalsFromSeconds, writeChangeRecord } from './change-record.ts'
 import type { RequestCodec } from './codec.ts'
@@ -55,7 +54,6 @@ const NO_ADDRESS = new Int32Array(4)
 export type HttpTrackerOptions = Omit<PipelineOptions, 'commitQueue' | 'peerRefreshRing'> & {
   readonly changeRingBuffers: FrontEndRingBuffers
   readonly httpCounters: HttpCounts
-  readonly stallDetector: StallDetector
   /** Maximum number of requests that wait for a leader. */
   readonly maxAwaitingLeader: number
   /** The `min interval` of responses, in seconds, capped at the announce interval. 0 omits it. */
@@ -150,7 +148,7 @@ export class HttpTracker {
     client: ClientAddress | null,
     responder: ResponseRecipient,
     nowMs: number,
-    arrivedAtMs = this.options.stallDetector.arrivalTimeMs(nowMs),
+    arrivedAtMs = nowMs,
   ): boolean {
     this.setCurrentRequest(kind, responder.codec)
     if (this.options.httpAnnounces === false && responder.codec === null) {
@@ -174,9 +172,9 @@ export class HttpTracker {
   }
 
   /** True if a call that is no announce or scrape is past its deadline. It is then counted. */
-  countIfExpired(nowMs: number): boolean {
+  countIfExpired(nowMs: number, arrivedAtMs = nowMs): boolean {
     this.pipeline.beginBatch(nowMs)
-    const isExpired = this.pipeline.isExpired(this.options.stallDetector.arrivalTimeMs(nowMs))
+    const isExpired = this.pipeline.isExpired(arrivedAtMs)
     if (isExpired) this.options.httpCounters.expired++
     return isExpired
   }

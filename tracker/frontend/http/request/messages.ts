@@ -53,6 +53,8 @@ export type RpcRequest = {
   readonly client: ClientAddress | null
   /** True if the request used TLS, directly or according to a trusted proxy. */
   readonly usesTls?: boolean
+  /** The monotonic time from which the request's deadline counts, in milliseconds. By default, now. */
+  readonly arrivedAtMs?: number
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal
 }

@@ -6,7 +6,7 @@ import { MIN_STALL_MS } from '../../../threads/stall-detector.ts'
 import type { UdpSocket } from './socket.ts'
 
 /** Minimum number of bytes of `receiveBufferBytes` that a queued datagram occupies. */
-const MIN_BUFFER_BYTES_PER_DATAGRAM = 256
+export const MIN_BUFFER_BYTES_PER_DATAGRAM = 256
 const MIN_BATCHES_PER_BUFFER = 64
 
 export class ArrivalTimeEstimator {

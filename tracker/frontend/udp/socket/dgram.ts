@@ -8,6 +8,7 @@ import { ipOf, portOf, SOCKADDR, SOCKADDR_WORDS, writeSockaddr } from '@skep/nat
 import { formatIPv4, formatIPv6, parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { StallDetector } from '../../../threads/stall-detector.ts'
 import { monotonicMs } from '../../../threads/state.ts'
+import { MIN_BUFFER_BYTES_PER_DATAGRAM } from './arrival-time.ts'
 import { Inbox, Outbox } from './slots.ts'
 import { UdpOpenError, type UdpSocket, type UdpSocketOptions } from './socket.ts'
 
@@ -64,6 +65,9 @@ class DatagramSocket implements EventDrivenSocket {
   private readonly ipv6ZoneNames: string[] = []
   /** Ticks with each `receive`, which an idle worker calls more often than the shortest stall. */
   private readonly stallDetector = new StallDetector(0)
+  private readonly receiveQueue = this.stallDetector.addQueue(
+    () => this.receiveBufferBytes / MIN_BUFFER_BYTES_PER_DATAGRAM,
+  )
   private onReadable: () => void = () => {}
   private unreadDatagramCount = 0
   private onReadableScheduled = false
@@ -101,7 +105,7 @@ class DatagramSocket implements EventDrivenSocket {
 
   private onMessage(data: Uint8Array, address: string, port: number): void {
     const { inbox } = this
-    this.stallDetector.noteQueuedInput()
+    this.stallDetector.dequeue(this.receiveQueue, monotonicMs())
     if (this.unreadDatagramCount === inbox.slotCount) this.onReadable()
     if (this.unreadDatagramCount === inbox.slotCount) return
     const i = this.unreadDatagramCount++
