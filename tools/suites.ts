@@ -23,6 +23,7 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
     'kube-api': ['The chart, CRDs and operator against a real API server', 'operator/e2e/api/main.ts'],
     lan: ['Multicast discovery and failover', 'tracker/e2e/lan/main.ts'],
     links: ['Real clusters on slow, lossy and stuck links', 'tracker/e2e/links/main.ts'],
+    overload: ['Saturated replicas after a short fault', 'tracker/e2e/overload/main.ts'],
     platforms: ['The npm package under Wine, on arm64, Bun and Deno', 'testing/e2e/platforms/main.ts'],
     'port-mapping': ['The agent behind a router with miniupnpd', 'agent/e2e/port-mapping/main.ts'],
     pwa: ['The web UI in Chromium', 'pwa/e2e/main.ts'],

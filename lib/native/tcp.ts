@@ -7,11 +7,16 @@ import { type BoundSocket, Socket, type SocketConstructorOpts } from 'node:net'
 import { constants } from 'node:os'
 import { checked, declareFunction, errno, loadKoffi } from './koffi.ts'
 import { addressOf, allocateWords } from './memory.ts'
+import { descriptorOf } from './node-sockets.ts'
 import { AF_INET, SOCKADDR_BYTES } from './sockaddr.ts'
-import { closeDescriptor, O_CLOEXEC, O_NONBLOCK, setOptions } from './sockets.ts'
+import { closeDescriptor, O_CLOEXEC, O_NONBLOCK, setOptions, trySetOption } from './sockets.ts'
 
 const { EAGAIN, EMFILE, ENFILE, ENOBUFS, ENOMEM } = constants.errno
 const OUT_OF_RESOURCES = [EMFILE, ENFILE, ENOBUFS, ENOMEM]
+const AF_UNIX = 1
+const SOCK_STREAM = 1
+const F_DUPFD_CLOEXEC = 1030
+const MSG_PEEK = 2
 const MSG_NOSIGNAL = 0x4000
 const MSG_MORE = 0x8000
 const SHUT_WR = 1
@@ -31,6 +36,8 @@ const accept4 = declareFunction('int accept4(int fd, uintptr_t address, uintptr_
 const recv = declareFunction('int64_t recv(int fd, uintptr_t bytes, size_t length, int flags)')
 const send = declareFunction('int64_t send(int fd, uintptr_t bytes, size_t length, int flags)')
 const shutdown = declareFunction('int shutdown(int fd, int how)')
+const socketpair = declareFunction('int socketpair(int family, int type, int protocol, uintptr_t fds)')
+const fcntl = declareFunction('int fcntl(int fd, int command, int argument)')
 const epollCreate = declareFunction('int epoll_create1(int flags)')
 const epollControl = declareFunction('int epoll_ctl(int epoll, int operation, int fd, uintptr_t event)')
 const epollWait = declareFunction('int epoll_wait(int epoll, uintptr_t events, int count, int timeout)')
@@ -56,6 +63,16 @@ export type DescriptorHandler = {
 
 /** `clientIp` has 4 or 16 bytes, and is valid only until the next call into this module. */
 type AcceptCallback = (descriptor: Descriptor, clientIp: Uint8Array) => void
+
+/** A client's connection that is ready for another thread, and a socket pair to that thread. */
+type Relay = {
+  readonly clientFd: number
+  /** The bytes that a Node.js socket had read but not delivered, one per character. */
+  readonly unread: string
+  /** This thread's end of the pair. */
+  readonly plaintext: Descriptor
+  readonly plaintextFd: number
+}
 
 /** An epoll instance with the listening sockets and the idle connections of one port. */
 export class DescriptorPoller {
@@ -133,6 +150,28 @@ export class DescriptorPoller {
   }
 
   /**
+   * Takes the descriptor from a paused connection, which must not be used afterward, and opens a socket pair
+   * whose end in this thread has a send buffer of `bufferBytes`. Returns null and changes nothing on a failure.
+   */
+  tryOpenRelay(client: Socket | Descriptor, bufferBytes: number): Relay | null {
+    if (socketpair(AF_UNIX, SOCK_STREAM | O_CLOEXEC | O_NONBLOCK, 0, scratchAddress) < 0) return null
+    const [ownFd, plaintextFd] = [scratch[0]!, scratch[1]!]
+    trySetOption(ownFd, 'SO_SNDBUF', bufferBytes)
+    const pair = { plaintext: new Descriptor(ownFd, this), plaintextFd }
+    if (client instanceof Descriptor) return { ...pair, clientFd: client.fd, unread: '' }
+    // A Node.js socket gives up its descriptor only by closing it.
+    const clientFd = fcntl(descriptorOf(client) ?? -1, F_DUPFD_CLOEXEC, 0)
+    if (clientFd < 0) {
+      for (const fd of [ownFd, plaintextFd]) closeDescriptor(fd)
+      return null
+    }
+    let unread = ''
+    while (client.readableLength > 0) unread += client.read().toString('latin1')
+    client.destroy()
+    return { ...pair, clientFd, unread }
+  }
+
+  /**
    * Calls `callback` whenever `fd` is readable. Returns the result of epoll_ctl(2), which is 0 on success.
    */
   watch(fd: number, callback: () => void): number {
@@ -154,14 +193,20 @@ export class DescriptorPoller {
   }
 }
 
-/** An accepted connection. Its user must end with exactly one call of `close` or `toSocket`. */
+/** An accepted connection. Its user must end with exactly one call of `close`, `toSocket` or `tryOpenRelay`. */
 export class Descriptor {
-  private readonly fd: number
+  readonly fd: number
   private readonly poller: DescriptorPoller
 
   constructor(fd: number, poller: DescriptorPoller) {
     this.fd = fd
     this.poller = poller
+  }
+
+  /** True if no input is left and none can come, because the other side has closed or reset the connection. */
+  get hasEnded(): boolean {
+    const length = recv(this.fd, bufferAddress, 1, MSG_PEEK)
+    return length === 0 || (length < 0 && errno() !== EAGAIN)
   }
 
   /** Returns the bytes that have arrived, one per character. Returns '' if there are none or on an error. */
@@ -191,16 +236,20 @@ export class Descriptor {
     return this.poller.watch(this.fd, callback) === 0
   }
 
+  unwatch(): void {
+    this.poller.unwatch(this.fd)
+  }
+
   /** Gives the descriptor to a Node.js socket, which first delivers `input`. */
   toSocket(input: string, options: SocketConstructorOpts): Socket {
-    this.poller.unwatch(this.fd)
+    this.unwatch()
     const socket = new Socket({ ...options, fd: this.fd })
     if (input !== '') socket.unshift(input, 'latin1')
     return socket
   }
 
   close(): void {
-    this.poller.unwatch(this.fd)
+    this.unwatch()
     closeDescriptor(this.fd)
   }
 }

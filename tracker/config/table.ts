@@ -12,7 +12,7 @@ import { optionConflictError } from './validation.ts'
 export const OPTION_TABLE: OptionTable<TrackerConfig> = {
   options: OPTIONS,
   prefix: 'SKEP',
-  otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT', 'SKEP_NO_NATIVE'],
+  otherVariables: ['SKEP_CONFIG', 'SKEP_TOKEN', 'SKEP_AGENT', 'SKEP_NO_NATIVE', 'SKEP_TEST_TLS_WORKERS'],
   otherSections: ['agent'],
   programs: 'skep tracker and skep start',
   common: [

@@ -22,8 +22,8 @@ type HandshakeCallback = (secured: TLSSocket | null) => void
 export class TlsAcceptor {
   private readonly protocols: string[]
   /** New connections get the active certificate. Existing ones are unaffected by a reload. */
-  private readonly certificate: { readonly value: Certificate }
-  private serverCertificate: Certificate | null = null
+  private readonly certificate: { readonly value: Pick<Certificate, 'pem'> }
+  private serverCertificate: object | null = null
   private server: Server | null = null
   /** Handshakes in progress, keyed by the connection's 4-tuple. */
   private readonly pendingHandshakes = new Map<string, HandshakeCallback>()
@@ -32,7 +32,7 @@ export class TlsAcceptor {
    * `protocols` are the ALPN protocols, best first (RFC 7301). After its address has changed, Transmission
    * keeps using a dead HTTP/2 connection for nine minutes. gRPC clients offer only `h2`.
    */
-  constructor(certificate: { readonly value: Certificate }, protocols = ['http/1.1', 'h2']) {
+  constructor(certificate: TlsAcceptor['certificate'], protocols = ['http/1.1', 'h2']) {
     this.certificate = certificate
     this.protocols = protocols
   }

@@ -3,7 +3,7 @@
 
 import { FairSlots } from '@skep/runtime/limits/fair-slots.ts'
 import { ipNetworkKeyOf, KnownNetworks } from '@skep/runtime/limits/handshake-limits.ts'
-import { TlsHandshakeQueue } from '../../frontend/http/tls-handshakes.ts'
+import { TlsHandshakeQueue } from '../../frontend/http/tls/queue.ts'
 
 /** The pause after each round of handshakes. */
 const PAUSE_MS = 20
@@ -41,16 +41,18 @@ export class HandshakePacer {
     const network = ipNetworkKeyOf(address)
     const kind = isKnownNetwork ? 'known' : this.recentNetworks.has(network) ? 'repeated' : 'new'
     this.recentNetworks.add(address)
-    const start = (): void => {
-      this.waiting.release(evict)
-      handshake.start()
+    const queued = {
+      start: (): void => {
+        this.waiting.release(evict)
+        handshake.start()
+      },
     }
     const evict = (): void => {
-      this.queues[kind].cancel(network, start)
+      this.queues[kind].cancel(network, queued)
       handshake.evict()
     }
     if (this.waiting.tryAcquire(evict, { identity: kind, network, isAdmin: false }))
-      this.queues[kind].schedule(network, start)
+      this.queues[kind].schedule(network, queued)
     else handshake.evict()
     this.scheduleRound()
   }

@@ -5,7 +5,7 @@ import type { Socket } from 'node:net'
 import type { StallDetector } from '../../threads/stall-detector.ts'
 import type { RequestHead } from './request/messages.ts'
 import type { Router, RouterOwner } from './router.ts'
-import type { AddressQuota, ConnectionSource, Schedulable } from './scheduling.ts'
+import type { ConnectionSource, Schedulable } from './scheduling.ts'
 
 /**
  * The protocol that a connection switches to from HTTP/1.1. A RequestHead is the upgrade request of a
@@ -31,8 +31,6 @@ export type ConnectionOwner = RouterOwner & {
   readonly stallDetector: StallDetector
   readonly router: Router
   readonly supportsWebSockets: boolean
-  /** Calls `start` when a TLS handshake may begin, now or in a later event loop iteration. */
-  scheduleTlsHandshake(quota: AddressQuota, start: () => void): void
   /**
    * Hands the socket to another protocol handler. `rest` is the input already read, without a WebSocket's
    * request head.

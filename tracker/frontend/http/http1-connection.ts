@@ -12,7 +12,6 @@ import { httpResponse } from './announce/responses.ts'
 import type { ConnectionOwner, ProtocolUpgradeTarget } from './connection-owner.ts'
 import { MAX_REQUEST_HEAD_BYTES } from './fast-path.ts'
 import { Http1Exchange, isIncompleteRequestHead } from './http1-exchange.ts'
-import { WRITE_HIGH_WATER_MARK_BYTES } from './listeners.ts'
 import {
   connectErrorResponse,
   type HttpResponse,
@@ -26,6 +25,12 @@ import {
   SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
 } from './scheduling.ts'
+import {
+  CLIENT_CLOSE_TIMEOUT_MS,
+  REQUEST_ARRIVAL_TIMEOUT_MS,
+  UNREAD_RESPONSE_TIMEOUT_MS,
+  WRITE_HIGH_WATER_MARK_BYTES,
+} from './request/socket-limits.ts'
 import { isWebSocketUpgrade } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */
@@ -36,18 +41,10 @@ const FLUSH_THRESHOLD_BYTES = 32 * 1024
  */
 const MAX_DISCARDED_BYTES_ON_CLOSE = 1024 * 1024
 
-/**
- * Time limit for a new connection to send something, and for a request to arrive completely, in milliseconds.
- */
-const REQUEST_ARRIVAL_TIMEOUT_MS = 10_000
 /** Idle timeout between requests, in milliseconds. */
 const KEEP_ALIVE_IDLE_TIMEOUT_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
 const IDLE_TIMEOUT_NEAR_CAPACITY_MS = 5000
-/** Time limit for a client to read its responses, in milliseconds. */
-const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
-/** Time limit for a client to close its side after the last response, in milliseconds. */
-const CLIENT_CLOSE_TIMEOUT_MS = 2000
 
 /** Returns how long a connection may be idle after a response, in milliseconds. */
 export function keepAliveTimeoutMs(nearLimit: boolean): number {
@@ -240,19 +237,9 @@ export class Http1Connection implements ResponseRecipient, ConnectionSource {
    */
   private handOffIfTlsOrHttp2(text: string): boolean {
     const { owner } = this
-    if (text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tlsMode !== 'off' && !this.usesTls) {
-      this.waitingForTimeSlice = true
-      this.setUnprocessedInput(text)
-      owner.scheduleTlsHandshake(this.quota, () => {
-        if (this.disconnected) return
-        const { unprocessedInput } = this
-        this.setUnprocessedInput('')
-        this.handOffSocket(unprocessedInput, 'tls')
-      })
-      return true
-    }
-    if (!text.startsWith(HTTP2_PREFACE)) return false
-    this.handOffSocket(text, 'http2')
+    const isTls = text.charCodeAt(0) === TLS_HANDSHAKE_BYTE && owner.tlsMode !== 'off' && !this.usesTls
+    if (!isTls && !text.startsWith(HTTP2_PREFACE)) return false
+    this.handOffSocket(text, isTls ? 'tls' : 'http2')
     return true
   }
 

@@ -19,6 +19,7 @@ import {
   SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
 } from './scheduling.ts'
+import { REQUEST_ARRIVAL_TIMEOUT_MS, UNREAD_RESPONSE_TIMEOUT_MS } from './request/socket-limits.ts'
 
 /** Maximum number of concurrent streams per connection. */
 const MAX_STREAMS_PER_CONNECTION = 100
@@ -27,14 +28,10 @@ const MAX_HEADER_FIELDS = 64
 const MAX_HEADER_BYTES = 16 * 1024
 /** Maximum memory that Node may use for one connection, in MiB. */
 const MAX_SESSION_MEMORY_MIB = 2
-/** Time limit for the first request, and for any request to arrive completely, in milliseconds. */
-const REQUEST_ARRIVAL_TIMEOUT_MS = 10_000
 /** Idle time after which the server sends GOAWAY, in milliseconds. */
 const IDLE_TIMEOUT_MS = 60_000
 /** Idle timeout when the server is near its connection limit, in milliseconds. */
 const IDLE_TIMEOUT_NEAR_CAPACITY_MS = 5000
-/** Time limit for a client to read a response, in milliseconds. */
-const UNREAD_RESPONSE_TIMEOUT_MS = 30_000
 /** Time limit for a client to close the connection after GOAWAY, in milliseconds. */
 const CLOSE_AFTER_GOAWAY_MS = 2000
 

@@ -22,12 +22,10 @@ import {
 import type { InputQueue, StallDetector } from '../../threads/stall-detector.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { ListenError } from './listen-error.ts'
+import { SOCKET_OPTIONS } from './request/socket-limits.ts'
 
 /** Listen backlog. The connection limit can briefly be exceeded by this many connections. */
 const LISTEN_BACKLOG = 1024
-/** Number of response bytes that Node buffers for a client before backpressure applies. */
-export const WRITE_HIGH_WATER_MARK_BYTES = 4096
-export const SOCKET_OPTIONS = { allowHalfOpen: true, highWaterMark: WRITE_HIGH_WATER_MARK_BYTES }
 
 type ListenerHandler = DescriptorHandler & {
   readonly stallDetector: StallDetector
@@ -95,6 +93,11 @@ export class Listeners {
     this.pollDelay = nextBatchDelay(this.pollDelay, count, startMs, undelayedUntilMs)
     const delayMs = nextBatchAtMs(this.pollDelay) - monotonicMs()
     if (delayMs >= 1 && isEmpty && !stallDetector.isDraining) this.poller!.pause(delayMs)
+  }
+
+  /** Counts the input that is waiting now as that of the last stall, which another thread has passed on late. */
+  backdateReadyDescriptors(): void {
+    this.readyQueue.oldCount = this.readyQueue.maxLength()
   }
 
   /** Serves the connections that have accumulated, which closing the listening sockets would reset. */

@@ -2,10 +2,10 @@
 // enforces timeouts and shuts down gracefully. The announce logic is in announce/tracker.ts.
 
 import type { Socket } from 'node:net'
-import type { Descriptor } from '@skep/native/tcp.ts'
+import { Descriptor, type DescriptorPoller } from '@skep/native/tcp.ts'
 import { shareNextCall } from '@skep/runtime/concurrency.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
-import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
+import { TLS_HANDSHAKE_BYTE } from '@skep/runtime/tls/server-tls.ts'
 import {
   type ClientAddress,
   clientAddressFromBytes,
@@ -32,7 +32,7 @@ import { DirectConnection } from './direct-connection.ts'
 import { FastPathParser } from './fast-path.ts'
 import { Http1Connection } from './http1-connection.ts'
 import { Http2Connection } from './http2-connection.ts'
-import { Listeners, SOCKET_OPTIONS } from './listeners.ts'
+import { Listeners } from './listeners.ts'
 import type { PageDataSources } from './pages/pages.ts'
 import { readProxyPreamble } from './proxy-protocol.ts'
 import { createHttpCounters, type HttpCounts } from './request/counters.ts'
@@ -49,7 +49,9 @@ import {
   WEBSOCKET_MESSAGE_WORK_UNITS,
   workUnitsOf,
 } from './scheduling.ts'
-import { TlsHandshakeQueue } from './tls-handshakes.ts'
+import { HANDSHAKE_TIMEOUT_MS, SOCKET_OPTIONS } from './request/socket-limits.ts'
+import { type TlsOwner, TlsTerminator } from './tls-terminator.ts'
+import type { TlsWorkerOptions } from './tls/workers.ts'
 import { WebSocketSlots } from './websocket-slots.ts'
 import {
   type WebSocketHandler,
@@ -73,10 +75,9 @@ const NEAR_CONNECTION_LIMIT_SHARE = 0.75
 const MAX_CONCURRENT_503_REJECTIONS = 64
 /** How long a rejected client has to read its error response, in milliseconds. */
 const REJECTED_CLIENT_TIMEOUT_MS = 1000
-/** Timeout for a PROXY protocol header, a TLS handshake and a rejected WebSocket, in milliseconds. */
-const HANDSHAKE_TIMEOUT_MS = 10_000
-/** How long HTTP/2 clients have to read their last responses at shutdown, in milliseconds. */
+/** How long HTTP/2 clients and those of the TLS workers have to read their last responses at shutdown, in milliseconds. */
 const SHUTDOWN_GRACE_MS = 1000
+const NO_TLS_WORKERS: TlsWorkerOptions = { readLimit: () => 0, onError: () => {} }
 const DENIED_ORIGIN_REASON = "this page's origin is not in the tracker's setting allow-origins"
 
 export type HttpOptions = PageDataSources & {
@@ -126,6 +127,8 @@ export type HttpOptions = PageDataSources & {
   readonly shards?: ShardClient
   /** If absent or null, TLS is disabled. */
   readonly tls?: TlsOptions | null
+  /** If absent, this thread performs all handshakes. */
+  readonly tlsWorkers?: TlsWorkerOptions
 }
 
 /** The parts of the HTTP server that the gRPC/Connect API handler uses. */
@@ -155,6 +158,8 @@ export type HttpFrontEnd = {
   /** The hosts actually listened on. An address family that the machine lacks is skipped. */
   readonly hosts: readonly string[]
   counters(): Record<string, number>
+  /** Returns the time in which the TLS workers had nothing to do, on average and in milliseconds. */
+  tlsWorkersIdleMs(): number
   readonly requestCounts: RequestCounts
   /**
    * Stops accepting requests, waits up to about `requestTimeoutMs` for pending ones, and closes all
@@ -174,11 +179,11 @@ export async function startHttp(options: HttpOptions): Promise<HttpFrontEnd> {
   return front
 }
 
-class FrontEnd implements HttpFrontEnd, ConnectionOwner {
+class FrontEnd implements HttpFrontEnd, ConnectionOwner, TlsOwner {
   readonly tracker: HttpTracker
   readonly fastPathParser = new FastPathParser()
   readonly workBudget = new EventLoopWorkBudget()
-  readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS)
+  readonly stallDetector = new StallDetector(IDLE_SWEEP_INTERVAL_MS, () => this.flushTlsWorkers())
   readonly listenerFailure: Promise<Error>
   readonly httpCounters = createHttpCounters()
   private readonly options: HttpOptions
@@ -187,10 +192,9 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   readonly pageDataSources: ConnectionOwner['pageDataSources']
   private readonly listeners: Listeners
   private readonly addressQuotas = new AddressQuotas()
-  private readonly tlsHandshakeQueue = new TlsHandshakeQueue()
   private readonly connections: ConnectionTable
   private readonly webSockets: WebSocketSlots<OpenWebSocket>
-  private readonly tlsAcceptor: TlsAcceptor | null
+  private readonly tls: TlsTerminator | null
   readonly rpc: RpcHandler
   /** Connections that used up their work budget and resume in the next event loop iteration, oldest first. */
   private deferredTasks: Schedulable[] = []
@@ -209,10 +213,16 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   constructor(options: HttpOptions) {
     this.options = options
     this.servingState = new SharedReplicaState(options.servingState)
-    this.tlsAcceptor = options.tls ? new TlsAcceptor(options.tls.certificate) : null
+    this.tls = options.tls
+      ? new TlsTerminator(options.tls.certificate, options.tlsWorkers ?? NO_TLS_WORKERS, this)
+      : null
     this.connections = new ConnectionTable(
       this.addressQuotas,
-      () => Math.min(options.maxConnections, options.maxOpenFiles - this.webSockets.size),
+      () =>
+        Math.min(
+          options.maxConnections,
+          options.maxOpenFiles - this.webSockets.size - (this.tls?.extraFileCount ?? 0),
+        ),
       () => this.httpCounters.idleReplaced++,
     )
     this.webSockets = new WebSocketSlots(options.maxWebSockets, ({ socket }) => {
@@ -276,12 +286,29 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     return this.listeners.hosts
   }
 
+  get poller(): DescriptorPoller | null {
+    return this.listeners.poller
+  }
+
+  /** Half of the files that WebSockets leave to HTTP, so that lending takes none from WebSockets. */
+  get maxExtraFiles(): number {
+    const { maxOpenFiles, maxWebSockets } = this.options
+    return Number.isFinite(maxOpenFiles) ? (maxOpenFiles - maxWebSockets) / 2 : maxOpenFiles
+  }
+
   async listen(): Promise<void> {
     await this.listeners.open()
     this.stallDetector.tick(monotonicMs())
+    this.tls?.check(monotonicMs())
     this.timeoutCheckTimer = new PeriodicClientSweeper(TIMEOUT_CHECK_INTERVAL_MS, () =>
       this.runTimeoutChecks(),
     )
+  }
+
+  private async flushTlsWorkers(): Promise<void> {
+    if (!this.tls?.workers.lentCount) return
+    await this.tls.workers.flush()
+    this.listeners.backdateReadyDescriptors()
   }
 
   onDescriptorsReady(): void {
@@ -289,30 +316,35 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
   }
 
   /**
-   * Serves a new connection without a socket if it has sent exactly one fast-path request and is within all
-   * limits. Every other connection gets a socket, so that only `onConnection` rejects or defers one.
+   * Takes a new connection without a socket if it is within all limits, and has sent a ClientHello or exactly
+   * one fast-path request. Every other connection gets a socket, so that only `onConnection` rejects one.
    */
   onDescriptor(descriptor: Descriptor, clientIp: Uint8Array, inputSinceMs: number): void {
     const client = clientAddressFromBytes(clientIp)
     // This may process other requests, so it must precede the use of the shared parser.
     this.timeoutCheckTimer?.resumeNormalRate()
-    const { fastPathParser } = this
     const input = descriptor.receive()
     const isTrustedProxy = this.isTrusted(client)
     const quota = this.addressQuotas.get(client, isTrustedProxy)
     const source = { client, isTrustedProxy, quota, usesTls: false, inputSinceMs }
-    if (
-      this.tlsMode !== 'required' &&
-      fastPathParser.tryParseRequest(input, 0) &&
-      fastPathParser.nextRequestOffset === input.length &&
-      !this.isDenied(source) &&
-      !this.connections.isAtAddressLimit(source) &&
-      this.workBudget.hasBudgetLeftFor(quota)
-    ) {
+    const isAdmitted = !this.isDenied(source) && !this.connections.isAtAddressLimit(source)
+    if (isAdmitted && this.tls !== null && input.charCodeAt(0) === TLS_HANDSHAKE_BYTE) {
       this.httpCounters.connections++
-      this.httpCounters.connectionsDirect++
-      new DirectConnection(descriptor, source, this).processParsedRequest()
-    } else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS), inputSinceMs)
+      this.tls.accept(descriptor, input, source)
+    } else if (isAdmitted && this.tlsMode !== 'required' && this.tryServeDirectly(descriptor, input, source))
+      this.httpCounters.connections++
+    else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS), inputSinceMs)
+  }
+
+  /** Serves `input` without a socket if it is exactly one fast-path request and need not be deferred. */
+  private tryServeDirectly(descriptor: Descriptor, input: string, source: ConnectionSource): boolean {
+    const { fastPathParser } = this
+    const isOneRequest =
+      fastPathParser.tryParseRequest(input, 0) && fastPathParser.nextRequestOffset === input.length
+    if (!isOneRequest || !this.workBudget.hasBudgetLeftFor(source.quota)) return false
+    this.httpCounters.connectionsDirect++
+    new DirectConnection(descriptor, source, this).processParsedRequest()
+    return true
   }
 
   continueOnSocket(
@@ -455,11 +487,6 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     socket.end(httpResponse(this.tracker.lastResponseStatus, this.tracker.lastResponseBody, true), 'latin1')
   }
 
-  scheduleTlsHandshake(quota: AddressQuota, start: () => void): void {
-    this.tlsHandshakeQueue.schedule(quota, start)
-    this.scheduleIterationEnd()
-  }
-
   upgrade(
     connection: ConnectionSource & TrackedConnection,
     socket: Socket,
@@ -467,35 +494,21 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     to: ProtocolUpgradeTarget,
   ): void {
     this.connections.delete(connection)
-    if (to === 'tls') this.upgradeToTls(connection, socket, rest)
+    if (to === 'tls') this.tls!.accept(socket, rest, connection)
     else if (to === 'http2') {
       this.httpCounters.sessions++
       this.connections.add(new Http2Connection(socket, rest, connection, this, monotonicMs()))
     } else this.upgradeToWebSocket(connection, socket, to, rest)
   }
 
-  /**
-   * Performs the TLS handshake. The connection keeps the current certificate even if that is replaced later.
-   */
-  private upgradeToTls(
-    { client, quota, isTrustedProxy }: ConnectionSource,
-    socket: Socket,
-    hello: string,
-  ): void {
-    const handshaking = this.trackHandshake(socket, client, quota)
-    this.httpCounters.tls++
-    // A client sends no request before it has the server's part of the handshake.
-    const inputSinceMs = monotonicMs()
-    this.tlsAcceptor!.accept(socket, Buffer.from(hello, 'latin1'), (secured) => {
-      if (secured === null) {
-        this.httpCounters.tlsFailed++
-        this.onClosed(handshaking)
-        return
-      }
-      this.connections.delete(handshaking)
-      const source = { client, quota, isTrustedProxy, usesTls: true, inputSinceMs }
-      this.connections.add(new Http1Connection(secured, source, this, monotonicMs()))
-    })
+  onSecured(plaintext: Socket | Descriptor, source: ConnectionSource): void {
+    let socket = plaintext
+    if (socket instanceof Descriptor) {
+      const input = socket.receive()
+      if (this.tryServeDirectly(socket, input, source)) return
+      socket = socket.toSocket(input, SOCKET_OPTIONS)
+    }
+    this.connections.add(new Http1Connection(socket, source, this, monotonicMs()))
   }
 
   /**
@@ -623,7 +636,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.listeners.serveReadyDescriptors(this.servingState.undelayedUntilMs)
     this.iterationEndScheduled = false
     this.workBudget.startNextIteration()
-    if (this.tlsHandshakeQueue.startQueuedHandshakes()) this.scheduleIterationEnd()
+    this.tls?.startQueuedHandshakes()
     if (this.deferredTasks.length > 0) {
       const queue = this.deferredTasks
       this.deferredTasks = []
@@ -658,6 +671,7 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     this.lastConnectionCheckMs = now
     this.deniedNetworks.reloadIfChanged()
     this.closeWebSocketsOfDeniedOrigins()
+    this.tls?.check(now)
     const nearLimit = this.connections.usedShare > NEAR_CONNECTION_LIMIT_SHARE
     for (const connection of this.connections) connection.closeIfTimedOut(now, nearLimit)
     if (this.listeners.isRefusingConnections) this.connections.closeIdleUntilSpareRoom()
@@ -670,10 +684,15 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
       connectionsNow: this.connections.size + this.webSockets.size,
       maxWebSocketsNow: this.webSockets.capacity,
       refusingNow: Number(this.listeners.isRefusingConnections),
+      tlsWorkersNow: this.tls?.workers.size ?? 0,
       callsNow: this.rpc.callsInFlight,
       pendingNow: this.tracker.pendingChanges.usedSlotCount,
       waitingNow: this.tracker.waitingRequestCount,
     }
+  }
+
+  tlsWorkersIdleMs(): number {
+    return this.tls?.workers.idleMs(monotonicMs()) ?? monotonicMs()
   }
 
   async stop(): Promise<void> {
@@ -697,13 +716,15 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner {
     for (const connection of this.connections) connection.shutdown()
     const graceDeadline = monotonicMs() + SHUTDOWN_GRACE_MS
     while (
-      [...this.connections].some((each) => each instanceof Http2Connection) &&
+      (this.tls?.workers.lentCount ||
+        [...this.connections].some((each) => each instanceof Http2Connection)) &&
       monotonicMs() < graceDeadline
     )
       await new Promise((resolve) => setTimeout(resolve, TIMEOUT_CHECK_INTERVAL_MS / 5))
     for (const connection of this.connections) connection.close()
     for (const { socket } of this.webSockets) socket.destroy()
     this.listeners.poller?.close()
+    await this.tls?.workers.stop()
     await new Promise((resolve) => setImmediate(resolve))
   }
 }

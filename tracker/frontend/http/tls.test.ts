@@ -43,6 +43,25 @@ async function setUpTls(t: TestContext, tls: Partial<TlsOptions> = {}, http: Htt
   return { ...setup, replaceCertificate: (name: string) => (certificate.value = issueTestCertificate(name)) }
 }
 
+/** Runs a test with the handshakes on the main thread, and again with all connections lent to a worker. */
+function testOnBothThreads(
+  name: string,
+  run: (t: TestContext, start: typeof setUpTls) => Promise<void>,
+): void {
+  test(name, (t) => run(t, setUpTls))
+  test(`${name}, with a worker`, async (t) => {
+    let counters = (): Record<string, number> => ({})
+    await run(t, async (_, tls, http) => {
+      const tlsWorkers = { forcedCount: 1, readLimit: () => 0, onError: assert.ifError }
+      const setup = await setUpTls(t, tls, { ...http, tlsWorkers })
+      counters = () => setup.frontEnd.counters()
+      await waitUntil(() => counters().tlsWorkersNow === 1)
+      return setup
+    })
+    assert.equal(counters().tlsLent, counters().tls)
+  })
+}
+
 type HttpsResult = {
   status: number
   headers: NodeJS.Dict<string | string[]>
@@ -77,18 +96,24 @@ async function connectTls(port: number, options: ConnectionOptions = {}): Promis
   return socket
 }
 
-test('serves HTTP and HTTPS on one port, and clients of both see the same swarm', async (t) => {
-  const { port, frontEnd } = await setUpTls(t)
-  await announce({ port }, 1)
-  const reply = strictAnnounceReply((await getHttps(port, `/announce?${testAnnounceQuery(2)}`)).body)
-  assert(reply.kind === 'announce')
-  assert.deepEqual(reply.peers, [{ address: '127.0.0.1', port: 7001 }])
-  const { announce: urls } = JSON.parse((await getHttps(port, '/stats')).body.toString())
-  assert.deepEqual(urls.slice(1), [`https://127.0.0.1:${port}/announce`, `wss://127.0.0.1:${port}/announce`])
-  assert.equal(frontEnd.counters().tls, 2)
-})
+testOnBothThreads(
+  'serves HTTP and HTTPS on one port, and clients of both see the same swarm',
+  async (t, setUpTls) => {
+    const { port, frontEnd } = await setUpTls(t)
+    await announce({ port }, 1)
+    const reply = strictAnnounceReply((await getHttps(port, `/announce?${testAnnounceQuery(2)}`)).body)
+    assert(reply.kind === 'announce')
+    assert.deepEqual(reply.peers, [{ address: '127.0.0.1', port: 7001 }])
+    const { announce: urls } = JSON.parse((await getHttps(port, '/stats')).body.toString())
+    assert.deepEqual(urls.slice(1), [
+      `https://127.0.0.1:${port}/announce`,
+      `wss://127.0.0.1:${port}/announce`,
+    ])
+    assert.equal(frontEnd.counters().tls, 2)
+  },
+)
 
-test('supports HTTP/2 and WebSockets over TLS', async (t) => {
+testOnBothThreads('supports HTTP/2 and WebSockets over TLS', async (t, setUpTls) => {
   const taken: string[] = []
   const { port } = await setUpTls(
     t,
@@ -111,7 +136,7 @@ test('supports HTTP/2 and WebSockets over TLS', async (t) => {
   assert.deepEqual(taken, ['/announce'])
 })
 
-test('chooses HTTP/1.1 for a client that offers both versions', async (t) => {
+testOnBothThreads('chooses HTTP/1.1 for a client that offers both versions', async (t, setUpTls) => {
   const { port } = await setUpTls(t)
   const socket = tlsConnect({ host: '127.0.0.1', port, ca, ALPNProtocols: ['h2', 'http/1.1'] })
   await once(socket, 'secureConnect')
@@ -120,20 +145,23 @@ test('chooses HTTP/1.1 for a client that offers both versions', async (t) => {
   assert.equal(alpnProtocol, 'http/1.1')
 })
 
-test('uses a replaced certificate for new connections and keeps existing connections open', async (t) => {
-  const { port, replaceCertificate } = await setUpTls(t)
-  const agent = new Agent({ keepAlive: true, maxSockets: 1 })
-  t.after(() => agent.destroy())
-  const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
-  t.after(() => session.destroy())
-  await once(session, 'connect')
-  assert.equal((await getHttps(port, '/livez', { agent })).certificateName, 'first')
-  replaceCertificate('second')
-  assert.equal((await getHttps(port, '/livez')).certificateName, 'second')
-  assert.equal((await getHttps(port, '/livez', { agent })).certificateName, 'first')
-  const [headers] = await once(session.request({ ':path': '/livez' }), 'response')
-  assert.equal(headers[':status'], 200)
-})
+testOnBothThreads(
+  'uses a replaced certificate for new connections and keeps existing connections open',
+  async (t, setUpTls) => {
+    const { port, replaceCertificate } = await setUpTls(t)
+    const agent = new Agent({ keepAlive: true, maxSockets: 1 })
+    t.after(() => agent.destroy())
+    const session = connectHttp2(`https://127.0.0.1:${port}`, { ca })
+    t.after(() => session.destroy())
+    await once(session, 'connect')
+    assert.equal((await getHttps(port, '/livez', { agent })).certificateName, 'first')
+    replaceCertificate('second')
+    assert.equal((await getHttps(port, '/livez')).certificateName, 'second')
+    assert.equal((await getHttps(port, '/livez', { agent })).certificateName, 'first')
+    const [headers] = await once(session.request({ ':path': '/livez' }), 'response')
+    assert.equal(headers[':status'], 200)
+  },
+)
 
 test('redirects plaintext requests to HTTPS when TLS is required', async (t) => {
   const { port, frontEnd } = await setUpTls(t, { mode: 'required', hsts: true })
@@ -163,57 +191,63 @@ test('redirects plaintext requests to HTTPS when TLS is required', async (t) => 
   assert.equal(announceCount(frontEnd), 0)
 })
 
-test('accepts a PROXY protocol header from a trusted proxy before TLS and before plain HTTP', async (t) => {
-  const { port, frontEnd } = await setUpTls(t, { mode: 'optional' }, { trustedProxies: ['127.0.0.0/8'] })
-  const v1 = (address: string) => Buffer.from(`PROXY TCP4 ${address} 203.0.113.5 6881 8168\r\n`)
-  const v2 = Buffer.from(
-    '0d0a0d0a000d0a515549540a 21 11 000c 08080808 cb007105 1ae1 15b4'.replaceAll(' ', ''),
-    'hex',
-  )
-  const announceRequest = (n: number, headers = '') =>
-    rawGetRequest(`/announce?${testAnnounceQuery(n)}`, `${headers}Connection: close\r\n`)
-  const ipOf = async (socket: Socket, n: number, headers = ''): Promise<string> => {
-    socket.write(announceRequest(n, headers))
-    const data = Buffer.concat(await Array.fromAsync(socket as AsyncIterable<Buffer>))
-    const reply = strictAnnounceReply(data.subarray(data.indexOf('\r\n\r\n') + 4))
-    assert(reply.kind === 'announce', JSON.stringify(reply))
-    return String(externalIpText(reply.externalIp!))
-  }
-  const connectWithProxyHeader = async (...head: Buffer[]): Promise<Socket> => {
-    const socket = connect(port, '127.0.0.1')
-    await once(socket, 'connect')
-    for (const piece of head) {
-      await new Promise((resolve) => socket.write(piece, resolve))
-      // Client and server share the event loop. After two iterations the server has read this fragment.
-      for (let turn = 0; turn < 2; turn++) await new Promise((resolve) => setImmediate(resolve))
+testOnBothThreads(
+  'accepts a PROXY protocol header from a trusted proxy before TLS and before plain HTTP',
+  async (t, setUpTls) => {
+    const { port, frontEnd } = await setUpTls(t, { mode: 'optional' }, { trustedProxies: ['127.0.0.0/8'] })
+    const v1 = (address: string) => Buffer.from(`PROXY TCP4 ${address} 203.0.113.5 6881 8168\r\n`)
+    const v2 = Buffer.from(
+      '0d0a0d0a000d0a515549540a 21 11 000c 08080808 cb007105 1ae1 15b4'.replaceAll(' ', ''),
+      'hex',
+    )
+    const announceRequest = (n: number, headers = '') =>
+      rawGetRequest(`/announce?${testAnnounceQuery(n)}`, `${headers}Connection: close\r\n`)
+    const ipOf = async (socket: Socket, n: number, headers = ''): Promise<string> => {
+      socket.write(announceRequest(n, headers))
+      const data = Buffer.concat(await Array.fromAsync(socket as AsyncIterable<Buffer>))
+      const reply = strictAnnounceReply(data.subarray(data.indexOf('\r\n\r\n') + 4))
+      assert(reply.kind === 'announce', JSON.stringify(reply))
+      return String(externalIpText(reply.externalIp!))
     }
-    return socket
-  }
-  assert.equal(await ipOf(await connectWithProxyHeader(v1('8.8.4.4')), 1), '8.8.4.4')
-  assert.equal(await ipOf(await connectWithProxyHeader(v2.subarray(0, 9), v2.subarray(9)), 2), '8.8.8.8')
-  const inner = tlsConnect({ socket: await connectWithProxyHeader(v2), ca, host: '127.0.0.1' })
-  await once(inner, 'secureConnect')
-  assert.equal(await ipOf(inner, 3), '8.8.8.8')
-  // The chain continues with X-Forwarded-For only if the PROXY header names a trusted address.
-  const forwardedFor = 'X-Forwarded-For: 1.1.1.1, 9.9.9.9\r\n'
-  assert.equal(await ipOf(await connectWithProxyHeader(v1('127.0.0.7')), 6, forwardedFor), '9.9.9.9')
-  assert.equal(await ipOf(await connectWithProxyHeader(v1('8.8.4.4')), 7, forwardedFor), '8.8.4.4')
-  // Without a PROXY header, X-Forwarded-For is required. A malformed header closes the connection.
-  assert.match(await sendRaw(port, announceRequest(4)), /X-Forwarded-For/)
-  assert.equal(await sendRaw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')
-  await waitUntil(() => frontEnd.counters().connectionsNow === 0)
-})
+    const connectWithProxyHeader = async (...head: Buffer[]): Promise<Socket> => {
+      const socket = connect(port, '127.0.0.1')
+      await once(socket, 'connect')
+      for (const piece of head) {
+        await new Promise((resolve) => socket.write(piece, resolve))
+        // Client and server share the event loop. After two iterations the server has read this fragment.
+        for (let turn = 0; turn < 2; turn++) await new Promise((resolve) => setImmediate(resolve))
+      }
+      return socket
+    }
+    assert.equal(await ipOf(await connectWithProxyHeader(v1('8.8.4.4')), 1), '8.8.4.4')
+    assert.equal(await ipOf(await connectWithProxyHeader(v2.subarray(0, 9), v2.subarray(9)), 2), '8.8.8.8')
+    const inner = tlsConnect({ socket: await connectWithProxyHeader(v2), ca, host: '127.0.0.1' })
+    await once(inner, 'secureConnect')
+    assert.equal(await ipOf(inner, 3), '8.8.8.8')
+    // The chain continues with X-Forwarded-For only if the PROXY header names a trusted address.
+    const forwardedFor = 'X-Forwarded-For: 1.1.1.1, 9.9.9.9\r\n'
+    assert.equal(await ipOf(await connectWithProxyHeader(v1('127.0.0.7')), 6, forwardedFor), '9.9.9.9')
+    assert.equal(await ipOf(await connectWithProxyHeader(v1('8.8.4.4')), 7, forwardedFor), '8.8.4.4')
+    // Without a PROXY header, X-Forwarded-For is required. A malformed header closes the connection.
+    assert.match(await sendRaw(port, announceRequest(4)), /X-Forwarded-For/)
+    assert.equal(await sendRaw(port, `PROXY TCP4 invalid\r\n${announceRequest(5)}`), '')
+    await waitUntil(() => frontEnd.counters().connectionsNow === 0)
+  },
+)
 
-test('keeps serving after a client rejects the certificate or sends a malformed handshake', async (t) => {
-  const { port, frontEnd } = await setUpTls(t)
-  const untrusting = tlsConnect({ host: '127.0.0.1', port })
-  await assert.rejects(once(untrusting, 'secureConnect'), /unable to verify|self.signed/)
-  const malformed = connect(port, '127.0.0.1')
-  malformed.on('error', () => {}).write(Buffer.from([0x16, 0xff, 0xff, 0xff, 0xff, ...Array(99).fill(1)]))
-  await once(malformed, 'close')
-  await waitUntil(() => frontEnd.counters().tlsFailed! >= 1 && frontEnd.counters().connectionsNow === 0)
-  assert.equal((await getHttps(port, '/livez')).status, 200)
-})
+testOnBothThreads(
+  'keeps serving after a client rejects the certificate or sends a malformed handshake',
+  async (t, setUpTls) => {
+    const { port, frontEnd } = await setUpTls(t)
+    const untrusting = tlsConnect({ host: '127.0.0.1', port })
+    await assert.rejects(once(untrusting, 'secureConnect'), /unable to verify|self.signed/)
+    const malformed = connect(port, '127.0.0.1')
+    malformed.on('error', () => {}).write(Buffer.from([0x16, 0xff, 0xff, 0xff, 0xff, ...Array(99).fill(1)]))
+    await once(malformed, 'close')
+    await waitUntil(() => frontEnd.counters().tlsFailed! >= 1 && frontEnd.counters().connectionsNow === 0)
+    assert.equal((await getHttps(port, '/livez')).status, 200)
+  },
+)
 
 test('serves an established connection during a flood of handshakes', async (t) => {
   const { port } = await setUpTls(t)

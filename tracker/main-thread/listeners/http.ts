@@ -128,6 +128,7 @@ export async function openHttp(
     hosts: http.hosts,
     listenerFailure: http.listenerFailure,
     counters: () => http.counters(),
+    tlsWorkersIdleMs: () => http.tlsWorkersIdleMs(),
     webSocketCounters: () => web.counters(),
     requestCounts: [http.requestCounts, web.requestCounts],
     warnings: () => authenticator.warnings(),

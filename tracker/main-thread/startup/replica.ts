@@ -36,6 +36,7 @@ import {
   webSocketWarnings,
 } from '../components.ts'
 import { openHttp } from '../listeners/http.ts'
+import { tlsWorkerOptionsOf } from '../listeners/tls-workers.ts'
 import { startStatusReporter } from '../stats/report.ts'
 import type { StatsSources } from '../stats/sources.ts'
 import { createPeerTotalsScanner } from '../stats/table-scan.ts'
@@ -225,6 +226,7 @@ async function openHttpAndEnableControlApi(core: ReplicaThreadAndUdp, stops: Sto
     ...forMainThread,
     log,
     tls,
+    tlsWorkers: tlsWorkerOptionsOf(Math.max(config.memoryBytes / 2 ** 20, store.capacity.memoryMiB), log),
   }
   const http = await openHttp(
     { ...config, ...shared, ...report, ...limits, ...shardOperations, namedPeers },

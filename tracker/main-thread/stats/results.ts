@@ -243,7 +243,7 @@ function sampleOf(counters: ResultCounters, store: Store, status: ReplicaStatus)
 /**
  * Returns the announces and scrapes since the start by their result. `rejected` ones are the client's fault.
  */
-export function requestResultsOf({ announces, scrapes, udp }: ResultCounters) {
+export function requestResultsOf({ announces, scrapes, udp, http }: ResultCounters) {
   const count = (...outcomes: OutcomeName[]) => totalOf(announces, outcomes) + totalOf(scrapes, outcomes)
   return {
     served: count('served', 'committed'),
@@ -257,7 +257,7 @@ export function requestResultsOf({ announces, scrapes, udp }: ResultCounters) {
       'rate_limited',
       'peer_limit',
     ),
-    overloaded: count('shed', 'busy') + udp.socketDrops + udp.backlogDropped,
+    overloaded: count('shed', 'busy') + udp.socketDrops + udp.backlogDropped + (http?.tlsRefused ?? 0),
     unserved:
       udp.connectsDropped +
       count(

@@ -76,11 +76,16 @@ export function usageSampleOf(sources: StatsSources, replicaThreadCpu: NodeJS.Cp
     atMs: monotonicMs(),
     processCpuMs: cpuMs(process.cpuUsage()),
     replicaThreadCpuMs: cpuMs(replicaThreadCpu),
-    idleMsByServingThread: [performance.eventLoopUtilization().idle, ...sources.udp.idleMsByWorker()],
+    idleMsByServingThread: [
+      performance.eventLoopUtilization().idle,
+      sources.http?.tlsWorkersIdleMs() ?? monotonicMs(),
+      ...sources.udp.idleMsByWorker(),
+    ],
     servedCount: requestResultsOf(counters).served,
     droppedCount:
       totalOf(announces, ['shed', 'busy', 'expired']) +
       totalOf(scrapes, ['busy', 'expired']) +
+      (counters.http?.tlsRefused ?? 0) +
       udp.socketDrops +
       udp.backlogDropped,
   }

@@ -54,6 +54,11 @@ test('reads the CPU limit of cgroup v2 and v1', () => {
   assert.equal(limitWith({ 'cpu.max': '25000 100000\n' }), 0.25)
   assert.equal(limitWith({ '/proc/self/cgroup': '0::/skep\n', 'skep/cpu.max': '200000 100000\n' }), 2)
   assert.equal(limitWith({ ...period, 'cpu/cpu.cfs_quota_us': '50000\n' }), 0.5)
+  const ownGroup = { 'cpu/skep/cpu.cfs_quota_us': '20000\n', 'cpu/cpu.cfs_quota_us': '-1\n' }
+  assert.equal(
+    limitWith({ ...period, ...ownGroup, '/proc/self/cgroup': '3:cpuset:/\n2:cpu,cpuacct:/skep\n' }),
+    0.2,
+  )
   for (const files of [{}, { 'cpu.max': 'max 100000\n' }, { ...period, 'cpu/cpu.cfs_quota_us': '-1\n' }])
     assert.equal(limitWith(files), Number.POSITIVE_INFINITY)
 })

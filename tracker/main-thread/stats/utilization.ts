@@ -13,8 +13,8 @@ export type UsageSample = {
   readonly processCpuMs: number
   readonly replicaThreadCpuMs: number
   /**
-   * For the main thread and each UDP worker, the time in which it had nothing to do. A thread that is
-   * throttled or waits for a CPU in the middle of its work is not idle.
+   * For the main thread, the average TLS worker and each UDP worker, the time in which it had nothing to do.
+   * A thread that is throttled or waits for a CPU in the middle of its work is not idle.
    */
   readonly idleMsByServingThread: readonly number[]
   readonly servedCount: number
@@ -59,11 +59,15 @@ function utilizationBetween(first: UsageSample, last: UsageSample, cpuLimit: num
 
 /** Returns the CPU limit of this process's cgroup (v2 or v1) in cores, or Infinity if there is none. */
 export function readCpuLimit(read: (path: string) => string = readOrEmpty): number {
-  const cgroup = /^0::(\/.*)$/m.exec(read('/proc/self/cgroup'))?.[1] ?? ''
+  const cgroups = read('/proc/self/cgroup')
+  const cgroup = /^0::(\/.*)$/m.exec(cgroups)?.[1] ?? ''
+  const v1Cgroup = /[:,]cpu(?:,\w+)*:(\/.*)$/m.exec(cgroups)?.[1] ?? ''
+  const readV1 = (name: string) =>
+    read(`/sys/fs/cgroup/cpu${v1Cgroup}/${name}`) || read(`/sys/fs/cgroup/cpu/${name}`)
   const [quota, period] = (
     read(`/sys/fs/cgroup${cgroup}/cpu.max`) ||
     read('/sys/fs/cgroup/cpu.max') ||
-    `${read('/sys/fs/cgroup/cpu/cpu.cfs_quota_us')} ${read('/sys/fs/cgroup/cpu/cpu.cfs_period_us')}`
+    `${readV1('cpu.cfs_quota_us')} ${readV1('cpu.cfs_period_us')}`
   ).split(' ')
   // Without a limit, the quota is "max" or -1.
   const cores = Number(quota) / Number(period)

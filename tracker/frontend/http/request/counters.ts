@@ -25,6 +25,9 @@ export const HTTP_COUNTER_HELP = {
   webSocketsEvicted: 'WebSockets closed at their limit to make room for a client with fewer',
   deniedOrigin: 'WebSockets rejected or closed because their origin is not in the setting allow-origins',
   tls: 'TLS connections',
+  tlsLent: 'TLS connections that a worker thread served',
+  tlsRefused:
+    'TLS connections closed before their handshake, because they arrived faster than they could be served',
   tlsFailed:
     'Connections that ended with a TLS error, usually because the client does not trust the certificate',
   refusedPlain: 'Plain HTTP requests redirected to HTTPS (--tls required)',

@@ -1,0 +1,89 @@
+// Entry point of `npm run e2e -- overload`. Saturates one replica of three under a CPU limit, and checks that
+// a short fault does not lower its rate of successes for longer than it lasts.
+
+import assert from 'node:assert/strict'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { test } from 'node:test'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
+import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
+import { NO_TIMEOUT } from '@skep/testing/harness/scenarios.ts'
+import { enterSuite, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
+import { Load, PROTOCOLS } from './clients.ts'
+import { CpuLimit } from './cpu-limit.ts'
+
+const CORES = 0.1
+/** Longer than the request timeout. */
+const FAULT_MS = 4000
+const MAX_RECOVERY_MS = 5000
+const MIN_RATE_RATIO = 0.9
+/** The time over which a rate is measured. */
+const WINDOW_MS = 3000
+
+type Scene = { readonly cluster: Replicas; readonly replica: Replica; readonly load: Load }
+
+/** Each resolves when its fault has ended. */
+const TRIGGERS: Record<string, (scene: Scene) => Promise<unknown>> = {
+  'a pause': ({ replica }) => pause(replica),
+  'a slow disk': async ({ cluster, replica }) => {
+    const fault = { own: 'OWN_FAULT_SLOW_DISK', delayMs: FAULT_MS / 2, durationMs: FAULT_MS }
+    await Promise.all(
+      cluster.all.filter((other) => other !== replica).map((other) => other.control('InjectFault', fault)),
+    )
+    // The last delayed write can begin at the end of the fault.
+    await sleep(fault.durationMs + fault.delayMs)
+  },
+  'all clients reconnect': async ({ load }) => load.disconnect(),
+  // This comes last, because the saturated replica may win.
+  'an election': async ({ cluster }) => pause(await cluster.waitForLeader()),
+}
+
+const command = suiteCommand(
+  'overload',
+  `Test that a saturated replica recovers from a short fault. Scenarios: ${Object.keys(PROTOCOLS).join(', ')}.`,
+).option('--tree <directory>', 'Installed checkout whose tracker is tested. Default: this one.')
+const { folder, options } = await enterSuite<{ tree?: string }>(command)
+if (process.getuid?.() !== 0) skipSuite('root', 'the overload suite needs cgroups')
+const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
+const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+const tlsFlags = (['key', 'cert'] as const).map((part) => {
+  writeFileSync(join(folder, part), pair[part])
+  return `--tls-${part}=${join(folder, part)}`
+})
+
+for (const [name, protocol] of Object.entries(PROTOCOLS))
+  test(name, NO_TIMEOUT, async (t) => {
+    const extraFlags = [...tlsFlags, '--allow-faults', '--memory=64MiB']
+    const cluster = await Replicas.startLocal(join(folder, name), 3, { tree, extraFlags })
+    t.after(() => cluster.killAll())
+    await cluster.transferLeadershipTo(cluster.all.at(-1)!)
+    const replica = cluster.all[0]!
+    await using load = new Load(protocol, { ...replica, token: cluster.token })
+    // Code that V8 has not optimized yet would make the first rate too low.
+    await sleep(WINDOW_MS)
+    using limit = new CpuLimit(replica.program.pid, CORES)
+    await sleep(2 * WINDOW_MS)
+    assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
+    const firstRate = load.rateOf(performance.now() - WINDOW_MS, WINDOW_MS)
+    assert.ok(firstRate > 0, 'no request succeeds')
+    for (const [trigger, inject] of Object.entries(TRIGGERS))
+      await t.test(`${name} recovers after ${trigger}`, NO_TIMEOUT, async (t) => {
+        const rateBefore = load.rateOf(performance.now() - 2 * WINDOW_MS, 2 * WINDOW_MS)
+        await inject({ cluster, replica, load })
+        const endedAtMs = performance.now()
+        await sleep(MAX_RECOVERY_MS + WINDOW_MS)
+        // The first second has the responses that the fault has delayed. Single windows differ by chance.
+        const rates = [2000, 3000, 4000, MAX_RECOVERY_MS].map((ms) => load.rateOf(endedAtMs + ms, WINDOW_MS))
+        const summary = `${Math.round(rateBefore)} per second before, then ${rates.map((rate) => (rate / rateBefore).toFixed(2)).join(', ')} of that`
+        t.diagnostic(summary)
+        assert.ok(Math.max(...rates) >= MIN_RATE_RATIO * rateBefore, summary)
+      })
+  })
+
+async function pause({ program }: Replica): Promise<void> {
+  program.kill('SIGSTOP')
+  await sleep(FAULT_MS)
+  program.kill('SIGCONT')
+}
