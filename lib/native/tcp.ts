@@ -151,7 +151,8 @@ export class DescriptorPoller {
 
   /**
    * Takes the descriptor from a paused connection, which must not be used afterward, and opens a socket pair
-   * whose end in this thread has a send buffer of `bufferBytes`. Returns null and changes nothing on a failure.
+   * whose end in this thread has a send buffer of `bufferBytes`. Returns null and changes nothing on a
+   * failure.
    */
   tryOpenRelay(client: Socket | Descriptor, bufferBytes: number): Relay | null {
     if (socketpair(AF_UNIX, SOCK_STREAM | O_CLOEXEC | O_NONBLOCK, 0, scratchAddress) < 0) return null
@@ -193,7 +194,7 @@ export class DescriptorPoller {
   }
 }
 
-/** An accepted connection. Its user must end with exactly one call of `close`, `toSocket` or `tryOpenRelay`. */
+/** An accepted connection. It must end with exactly one call of `close`, `toSocket` or `tryOpenRelay`. */
 export class Descriptor {
   readonly fd: number
   private readonly poller: DescriptorPoller
@@ -203,7 +204,7 @@ export class Descriptor {
     this.poller = poller
   }
 
-  /** True if no input is left and none can come, because the other side has closed or reset the connection. */
+  /** True if no input is left and none can come, because the other side has closed the connection. */
   get hasEnded(): boolean {
     const length = recv(this.fd, bufferAddress, 1, MSG_PEEK)
     return length === 0 || (length < 0 && errno() !== EAGAIN)

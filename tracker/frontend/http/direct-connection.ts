@@ -8,8 +8,8 @@ import type { ResponseRecipient } from './announce/pending-request.ts'
 import { httpResponse } from './announce/responses.ts'
 import type { ConnectionOwner, TrackedConnection } from './connection-owner.ts'
 import { keepAliveTimeoutMs } from './http1-connection.ts'
-import { type AddressQuota, type ConnectionSource, workUnitsOf } from './scheduling.ts'
 import { SOCKET_OPTIONS } from './request/socket-limits.ts'
+import { type AddressQuota, type ConnectionSource, workUnitsOf } from './scheduling.ts'
 
 export class DirectConnection implements ResponseRecipient, ConnectionSource, TrackedConnection {
   /** True once the descriptor is closed or belongs to a socket. Its number may then be in use again. */

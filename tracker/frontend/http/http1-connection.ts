@@ -19,18 +19,18 @@ import {
   toHttpResponse,
 } from './request/messages.ts'
 import {
+  CLIENT_CLOSE_TIMEOUT_MS,
+  REQUEST_ARRIVAL_TIMEOUT_MS,
+  UNREAD_RESPONSE_TIMEOUT_MS,
+  WRITE_HIGH_WATER_MARK_BYTES,
+} from './request/socket-limits.ts'
+import {
   type AddressQuota,
   type ConnectionSource,
   MAX_CONNECTION_WORK_PER_ITERATION,
   SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
 } from './scheduling.ts'
-import {
-  CLIENT_CLOSE_TIMEOUT_MS,
-  REQUEST_ARRIVAL_TIMEOUT_MS,
-  UNREAD_RESPONSE_TIMEOUT_MS,
-  WRITE_HIGH_WATER_MARK_BYTES,
-} from './request/socket-limits.ts'
 import { isWebSocketUpgrade } from './websocket-upgrade.ts'
 
 /** Responses to pipelined requests are flushed when they reach this many bytes. */

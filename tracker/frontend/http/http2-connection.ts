@@ -12,6 +12,7 @@ import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ConnectionOwner } from './connection-owner.ts'
 import { type HttpResponse, headerValue, MAX_RPC_BODY_BYTES, type RequestHead } from './request/messages.ts'
+import { REQUEST_ARRIVAL_TIMEOUT_MS, UNREAD_RESPONSE_TIMEOUT_MS } from './request/socket-limits.ts'
 import { parseTarget } from './routes.ts'
 import {
   type AddressQuota,
@@ -19,7 +20,6 @@ import {
   SLOW_PATH_REQUEST_WORK_UNITS,
   workUnitsOf,
 } from './scheduling.ts'
-import { REQUEST_ARRIVAL_TIMEOUT_MS, UNREAD_RESPONSE_TIMEOUT_MS } from './request/socket-limits.ts'
 
 /** Maximum number of concurrent streams per connection. */
 const MAX_STREAMS_PER_CONNECTION = 100

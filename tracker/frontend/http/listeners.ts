@@ -51,7 +51,7 @@ export class Listeners {
   isRefusingConnections = false
   private isReopeningListeners = false
   private pollDelay: BatchDelay
-  /** The poller's ready descriptors, or without a poller the accept queues, whose lengths are then unknown. */
+  /** The poller's ready descriptors. Without a poller, the accept queues, whose lengths are unknown. */
   private readonly readyQueue: InputQueue
 
   constructor(hosts: readonly string[], port: number, handler: ListenerHandler, batchDelayMs = 0) {
@@ -95,7 +95,7 @@ export class Listeners {
     if (delayMs >= 1 && isEmpty && !stallDetector.isDraining) this.poller!.pause(delayMs)
   }
 
-  /** Counts the input that is waiting now as that of the last stall, which another thread has passed on late. */
+  /** Counts the ready descriptors as input from the last stall, which a TLS worker has passed on late. */
   backdateReadyDescriptors(): void {
     this.readyQueue.oldCount = this.readyQueue.maxLength()
   }

@@ -38,6 +38,7 @@ import { readProxyPreamble } from './proxy-protocol.ts'
 import { createHttpCounters, type HttpCounts } from './request/counters.ts'
 import type { ForwardingWarnings } from './request/forwarding-warnings.ts'
 import { headerValue, type RequestHead, type RpcHandler } from './request/messages.ts'
+import { HANDSHAKE_TIMEOUT_MS, SOCKET_OPTIONS } from './request/socket-limits.ts'
 import { Router } from './router.ts'
 import {
   type AddressQuota,
@@ -49,9 +50,8 @@ import {
   WEBSOCKET_MESSAGE_WORK_UNITS,
   workUnitsOf,
 } from './scheduling.ts'
-import { HANDSHAKE_TIMEOUT_MS, SOCKET_OPTIONS } from './request/socket-limits.ts'
-import { type TlsOwner, TlsTerminator } from './tls-terminator.ts'
 import type { TlsWorkerOptions } from './tls/workers.ts'
+import { type TlsOwner, TlsTerminator } from './tls-terminator.ts'
 import { WebSocketSlots } from './websocket-slots.ts'
 import {
   type WebSocketHandler,
@@ -75,7 +75,7 @@ const NEAR_CONNECTION_LIMIT_SHARE = 0.75
 const MAX_CONCURRENT_503_REJECTIONS = 64
 /** How long a rejected client has to read its error response, in milliseconds. */
 const REJECTED_CLIENT_TIMEOUT_MS = 1000
-/** How long HTTP/2 clients and those of the TLS workers have to read their last responses at shutdown, in milliseconds. */
+/** How long HTTP/2 and lent connections have for their last responses at shutdown, in milliseconds. */
 const SHUTDOWN_GRACE_MS = 1000
 const NO_TLS_WORKERS: TlsWorkerOptions = { readLimit: () => 0, onError: () => {} }
 const DENIED_ORIGIN_REASON = "this page's origin is not in the tracker's setting allow-origins"

@@ -9,8 +9,8 @@ import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
 import type { ClientAddress } from '@skep/wire/net/client-address.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import type { ConnectionOwner, TrackedConnection } from './connection-owner.ts'
-import type { AddressQuota, ConnectionSource } from './scheduling.ts'
 import { HANDSHAKE_TIMEOUT_MS, REQUEST_ARRIVAL_TIMEOUT_MS, SOCKET_OPTIONS } from './request/socket-limits.ts'
+import type { AddressQuota, ConnectionSource } from './scheduling.ts'
 import { OverloadDetector } from './tls/overload.ts'
 import { MAX_HANDSHAKES_PER_ITERATION, TlsHandshakeQueue } from './tls/queue.ts'
 import { type TlsWorkerOptions, TlsWorkers } from './tls/workers.ts'
@@ -177,7 +177,7 @@ class Handshake implements TrackedConnection {
 
   private readonly onSocketEnded = (): void => this.close()
 
-  /** Keeps the bytes already read. Closes the connection and returns false if they exceed the buffer limit. */
+  /** Keeps the bytes already read. Above the buffer limit, closes the connection and returns false. */
   tryBuffer(hello: string): boolean {
     this.hello = hello
     if (this.owner.tryAddBufferedBytes(hello.length, hello.length)) return true

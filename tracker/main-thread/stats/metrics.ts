@@ -194,6 +194,11 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     'Open HTTP connections, including WebSockets',
     (f) => f.httpCounters.connectionsNow ?? 0,
   ),
+  defineGauge(
+    'skep_tls_workers',
+    'Threads that serve TLS connections',
+    (f) => f.httpCounters.tlsWorkersNow ?? 0,
+  ),
   defineGauge('skep_websockets', 'Open WebSockets of browsers', (f) => f.webSocketCounters.socketsNow ?? 0),
   defineGauge('skep_max_websockets', 'Limit on WebSockets', (f) => f.httpCounters.maxWebSocketsNow ?? 0),
   defineGauge(

@@ -1,5 +1,5 @@
 // Decides how many waiting TLS handshakes are refused. Without a limit, an overload would lengthen the queue
-// until each client gives up just after its handshake. A burst is no overload: its queue is long, but shrinks.
+// until each client gives up just after its handshake. A burst is no overload, because its queue shrinks.
 
 /** A queue is long if serving it takes longer than this. libtorrent waits 5 s for a `stopped`. */
 const MAX_WAIT_SECONDS = 3

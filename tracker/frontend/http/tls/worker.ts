@@ -7,7 +7,11 @@ import { setImmediate as nextIteration } from 'node:timers/promises'
 import { parentPort, workerData } from 'node:worker_threads'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TlsAcceptor } from '@skep/runtime/tls/server-tls.ts'
-import { CLIENT_CLOSE_TIMEOUT_MS, SOCKET_OPTIONS, UNREAD_RESPONSE_TIMEOUT_MS } from '../request/socket-limits.ts'
+import {
+  CLIENT_CLOSE_TIMEOUT_MS,
+  SOCKET_OPTIONS,
+  UNREAD_RESPONSE_TIMEOUT_MS,
+} from '../request/socket-limits.ts'
 import {
   ADOPTED_COUNT,
   CLOSED_COUNT,
@@ -23,7 +27,7 @@ const acceptor = new TlsAcceptor(certificate)
 
 port.on('message', (command: TlsCommand) => {
   if (command.kind === 'certificate') certificate.value = { pem: command.pem }
-  // Node.js reads no socket while messages keep arriving, and each handshake gives the next one time to do so.
+  // A handshake in this callback would let the next message arrive, and Node.js would never read a socket.
   else if (command.kind === 'connection') setImmediate(adopt, command)
   else void flush()
 })

@@ -105,8 +105,8 @@ export class TlsWorkers {
   }
 
   /**
-   * Returns the time in which the workers had nothing to do, as an average over all that the limit allows. One
-   * that has not started is idle.
+   * Returns the time in which the workers had nothing to do, as an average over all that the limit allows.
+   * One that has not started is idle.
    */
   idleMs(nowMs: number): number {
     this.measure()
