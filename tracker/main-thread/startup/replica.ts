@@ -36,7 +36,6 @@ import {
   webSocketWarnings,
 } from '../components.ts'
 import { openHttp } from '../listeners/http.ts'
-import { tlsWorkerOptionsOf } from '../listeners/tls-workers.ts'
 import { startStatusReporter } from '../stats/report.ts'
 import type { StatsSources } from '../stats/sources.ts'
 import { createPeerTotalsScanner } from '../stats/table-scan.ts'
@@ -44,6 +43,7 @@ import { type BaseServices, openBaseServices, type ReplicaRunOptions } from './b
 import { allowsFaults, ownShortId, startMember } from './member.ts'
 import { startRecordingReplicas } from './record-replicas.ts'
 import { enterStandby, type StandbyReplica } from './standby.ts'
+import { tlsWorkerOptionsOf } from './tls-workers.ts'
 
 export type RunningReplica = {
   readonly ports: UdpPorts & {
