@@ -36,6 +36,8 @@ export const PROTOCOLS: Record<string, Protocol> = {
   udp: { connectionCount: 40, clientsPerConnection: 50, open: openUdp },
   http: { connectionCount: 400, open: oneConnectionPerRequest('httpPort', false, announceRequest) },
   https: { connectionCount: 100, open: oneConnectionPerRequest('httpPort', true, announceRequest) },
+  // So many that the last would wait for longer than their timeout.
+  'https-excess': { connectionCount: 1000, open: oneConnectionPerRequest('httpPort', true, announceRequest) },
   'keep-alive': { connectionCount: 600, open: openKeepAlive },
   http2: { connectionCount: 10, clientsPerConnection: 30, open: openHttp2 },
   rpc: { connectionCount: 100, open: oneConnectionPerRequest('httpPort', false, rpcAnnounceRequest) },

@@ -98,7 +98,7 @@ test('a burst that takes half a minute is served beside other clients', () => {
   assert.equal(served.filter(({ address }) => address === 'seedbox').length, 16 * CAPACITY)
 })
 
-test('a pause at a busy hour refuses nobody', () => {
+test('a pause at a busy hour refuses no client', () => {
   const capacityAt = (second: number) => (second === 10 || second === 11 ? 0 : CAPACITY)
   assert.deepEqual(simulate((second) => crowd(second, 0.95 * CAPACITY), capacityAt).refused, [])
 })
