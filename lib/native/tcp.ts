@@ -28,6 +28,9 @@ const EPOLL_DATA_WORD = 2
 /** The word after the sockaddr in `scratch`, which holds its length. */
 const SOCKADDR_LENGTH_WORD = SOCKADDR_BYTES / 4
 
+/** The send buffer of a relay. It bounds what the other thread holds for a client that does not read. */
+const RELAY_BUFFER_BYTES = 8192
+
 /** Maximum number of ready descriptors that are handled per event loop iteration. */
 export const MAX_EVENTS_PER_ITERATION = 32
 
@@ -150,15 +153,13 @@ export class DescriptorPoller {
   }
 
   /**
-   * Takes the descriptor from a paused connection, which must not be used afterward, and opens a socket pair
-   * whose end in this thread has a send buffer of `bufferBytes`. Returns null and changes nothing on a
-   * failure.
+   * Takes the descriptor from a paused connection, which must not be used afterward, and opens a socket pair.
+   * Returns null and changes nothing on a failure.
    */
-  tryOpenRelay(client: Socket | Descriptor, bufferBytes: number): Relay | null {
+  tryOpenRelay(client: Socket | Descriptor): Relay | null {
     if (socketpair(AF_UNIX, SOCK_STREAM | O_CLOEXEC | O_NONBLOCK, 0, scratchAddress) < 0) return null
     const [ownFd, plaintextFd] = [scratch[0]!, scratch[1]!]
-    trySetOption(ownFd, 'SO_SNDBUF', bufferBytes)
-    const pair = { plaintext: new Descriptor(ownFd, this), plaintextFd }
+    const pair = { plaintext: new Descriptor(ownFd, this, true), plaintextFd }
     if (client instanceof Descriptor) return { ...pair, clientFd: client.fd, unread: '' }
     // A Node.js socket gives up its descriptor only by closing it.
     const clientFd = fcntl(descriptorOf(client) ?? -1, F_DUPFD_CLOEXEC, 0)
@@ -198,8 +199,11 @@ export class DescriptorPoller {
 export class Descriptor {
   readonly fd: number
   private readonly poller: DescriptorPoller
+  /** True for an end of a socket pair. */
+  private readonly isRelay: boolean
 
-  constructor(fd: number, poller: DescriptorPoller) {
+  constructor(fd: number, poller: DescriptorPoller, isRelay = false) {
+    this.isRelay = isRelay
     this.fd = fd
     this.poller = poller
   }
@@ -228,7 +232,7 @@ export class Descriptor {
       MSG_NOSIGNAL | (isLast ? MSG_MORE : 0),
     )
     // If more input has arrived, `close` resets the connection and discards what MSG_MORE has held back.
-    if (isLast && sent === text.length) shutdown(this.fd, SHUT_WR)
+    if (isLast && sent === text.length && !this.isRelay) shutdown(this.fd, SHUT_WR)
     return sent >= 0 ? text.slice(sent) : errno() === EAGAIN ? text : ''
   }
 
@@ -244,6 +248,7 @@ export class Descriptor {
   /** Gives the descriptor to a Node.js socket, which first delivers `input`. */
   toSocket(input: string, options: SocketConstructorOpts): Socket {
     this.unwatch()
+    if (this.isRelay) trySetOption(this.fd, 'SO_SNDBUF', RELAY_BUFFER_BYTES)
     const socket = new Socket({ ...options, fd: this.fd })
     if (input !== '') socket.unshift(input, 'latin1')
     return socket

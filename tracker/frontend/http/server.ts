@@ -2,7 +2,7 @@
 // enforces timeouts and shuts down gracefully. The announce logic is in announce/tracker.ts.
 
 import type { Socket } from 'node:net'
-import { Descriptor, type DescriptorPoller } from '@skep/native/tcp.ts'
+import type { Descriptor, DescriptorPoller } from '@skep/native/tcp.ts'
 import { shareNextCall } from '@skep/runtime/concurrency.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { TLS_HANDSHAKE_BYTE } from '@skep/runtime/tls/server-tls.ts'
@@ -501,14 +501,13 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner, TlsOwner {
     } else this.upgradeToWebSocket(connection, socket, to, rest)
   }
 
-  onSecured(plaintext: Socket | Descriptor, source: ConnectionSource): void {
-    let socket = plaintext
-    if (socket instanceof Descriptor) {
-      const input = socket.receive()
-      if (this.tryServeDirectly(socket, input, source)) return
-      socket = socket.toSocket(input, SOCKET_OPTIONS)
-    }
-    this.connections.add(new Http1Connection(socket, source, this, monotonicMs()))
+  onSecured(plaintext: Socket, source: ConnectionSource): void {
+    this.connections.add(new Http1Connection(plaintext, source, this, monotonicMs()))
+  }
+
+  onLentInput(plaintext: Descriptor, input: string, source: ConnectionSource): void {
+    if (!this.tryServeDirectly(plaintext, input, source))
+      this.onSecured(plaintext.toSocket(input, SOCKET_OPTIONS), source)
   }
 
   /**

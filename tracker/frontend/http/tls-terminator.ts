@@ -17,8 +17,6 @@ import { type TlsWorkerOptions, TlsWorkers } from './tls/workers.ts'
 
 /** A handshake that has waited this long asks for another worker, in milliseconds. */
 const MIN_WAIT_FOR_WORKER_MS = 20
-/** The send buffer toward a worker. It bounds what the worker holds for a client that does not read. */
-const PLAINTEXT_BUFFER_BYTES = 8192
 /** A lent connection also takes both ends of a socket pair. */
 const EXTRA_FILES_PER_LENT_CONNECTION = 2
 
@@ -30,8 +28,9 @@ export type TlsOwner = Pick<
   readonly poller: DescriptorPoller | null
   /** The number of open files that lent connections may take in addition to their own. */
   readonly maxExtraFiles: number
-  /** Serves the plaintext of a connection. A descriptor has input. */
-  onSecured(plaintext: Socket | Descriptor, source: ConnectionSource): void
+  onSecured(plaintext: Socket, source: ConnectionSource): void
+  /** Called instead of `onSecured` with the first plaintext of a lent connection. */
+  onLentInput(plaintext: Descriptor, input: string, source: ConnectionSource): void
 }
 
 export class TlsTerminator {
@@ -128,22 +127,23 @@ export class TlsTerminator {
     const worker = this.nextWorker()
     if (!worker?.hasRoom) return false
     const { poller, httpCounters } = this.owner
-    const relay = poller!.tryOpenRelay(handshake.stream!, PLAINTEXT_BUFFER_BYTES)
+    const relay = poller!.tryOpenRelay(handshake.stream!)
     this.hasLendingFailed = relay === null
     if (relay === null) return false
     const { plaintext, unread, ...descriptors } = relay
     // The worker enforces the timeout of the handshake itself.
     const hello = handshake.continueOn(plaintext, HANDSHAKE_TIMEOUT_MS + REQUEST_ARRIVAL_TIMEOUT_MS) + unread
-    worker.lend({ kind: 'connection', hello, ...descriptors }, this.certificate.value)
+    worker.lend({ hello, ...descriptors }, this.certificate.value)
     httpCounters.tlsLent++
     const onReadable = (): void => {
-      if (plaintext.hasEnded) {
+      const input = plaintext.receive()
+      if (input === '') {
         handshake.close()
         return
       }
       handshake.release()
       plaintext.unwatch()
-      this.owner.onSecured(plaintext, source)
+      this.owner.onLentInput(plaintext, input, source)
     }
     if (!plaintext.tryWatch(onReadable)) handshake.close()
     return true

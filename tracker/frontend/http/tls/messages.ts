@@ -8,7 +8,6 @@ export const CLOSED_COUNT = 1
 
 /** Once the worker has counted a connection as adopted, it owns both descriptors. */
 export type LentConnection = {
-  readonly kind: 'connection'
   readonly clientFd: number
   /** One end of a socket pair, whose other end the main thread reads and writes in plaintext. */
   readonly plaintextFd: number
@@ -17,7 +16,7 @@ export type LentConnection = {
 }
 
 export type TlsCommand =
-  | LentConnection
+  | { readonly kind: 'connections'; readonly connections: readonly LentConnection[] }
   | { readonly kind: 'certificate'; readonly pem: Certificate['pem'] }
   /** Asks for `flushed` once the input that has arrived so far is passed on. */
   | { readonly kind: 'flush' }

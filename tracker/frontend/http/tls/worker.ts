@@ -24,11 +24,11 @@ const port = parentPort!
 const counters: Int32Array = workerData
 const certificate = {} as { value: Pick<Certificate, 'pem'> }
 const acceptor = new TlsAcceptor(certificate)
+let scheduledCount = 0
 
 port.on('message', (command: TlsCommand) => {
   if (command.kind === 'certificate') certificate.value = { pem: command.pem }
-  // A handshake in this callback would let the next message arrive, and Node.js would never read a socket.
-  else if (command.kind === 'connection') setImmediate(adopt, command)
+  else if (command.kind === 'connections') schedule(command.connections)
   else void flush()
 })
 report('ready')
@@ -44,9 +44,16 @@ async function flush(): Promise<void> {
   report('flushed')
 }
 
+/** Node.js reads no socket while messages keep arriving, so handshakes must not run in their callback. */
+function schedule(connections: readonly LentConnection[]): void {
+  scheduledCount += connections.length
+  for (const connection of connections) setImmediate(adopt, connection)
+}
+
 function adopt({ clientFd, plaintextFd, hello }: LentConnection): void {
   Atomics.add(counters, ADOPTED_COUNT, 1)
-  Atomics.notify(counters, ADOPTED_COUNT)
+  // The main thread sends more while this one performs its last handshake.
+  if (--scheduledCount === 0) Atomics.notify(counters, ADOPTED_COUNT)
   const client = new Socket({ ...SOCKET_OPTIONS, fd: clientFd })
   const plaintext = new Socket({ ...SOCKET_OPTIONS, fd: plaintextFd })
   const close = (): void => void client.destroy()

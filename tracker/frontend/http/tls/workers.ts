@@ -170,6 +170,7 @@ class TlsWorker {
   private sentCount = 0
   /** The connections that were sent last, newest first. They include all that are in transit. */
   private readonly lastSent: LentConnection[] = []
+  private readonly unsent: LentConnection[] = []
   private sentCertificate: Certificate | null = null
   private readonly flushCallbacks: (() => void)[] = []
   private isAwaitingRoom = false
@@ -210,7 +211,9 @@ class TlsWorker {
     this.sentCertificate = certificate
     this.sentCount = (this.sentCount + 1) | 0
     if (this.lastSent.unshift(connection) > MAX_CONNECTIONS_IN_TRANSIT) this.lastSent.pop()
-    this.send(connection)
+    // Each message wakes the thread, so those of one batch travel together.
+    if (this.unsent.push(connection) === 1)
+      queueMicrotask(() => this.send({ kind: 'connections', connections: this.unsent.splice(0) }))
   }
 
   async awaitRoom(): Promise<void> {
