@@ -19,12 +19,13 @@ import {
   type TlsCommand,
   type TlsEvent,
 } from './messages.ts'
+import { MAX_HANDSHAKES_PER_ITERATION } from './queue.ts'
 
 const port = parentPort!
 const counters: Int32Array = workerData
 const certificate = {} as { value: Pick<Certificate, 'pem'> }
 const acceptor = new TlsAcceptor(certificate)
-let scheduledCount = 0
+const waiting: LentConnection[] = []
 
 port.on('message', (command: TlsCommand) => {
   if (command.kind === 'certificate') certificate.value = { pem: command.pem }
@@ -46,14 +47,19 @@ async function flush(): Promise<void> {
 
 /** Node.js reads no socket while messages keep arriving, so handshakes must not run in their callback. */
 function schedule(connections: readonly LentConnection[]): void {
-  scheduledCount += connections.length
-  for (const connection of connections) setImmediate(adopt, connection)
+  if (waiting.length === 0) setImmediate(adoptSome)
+  waiting.push(...connections)
+}
+
+function adoptSome(): void {
+  for (const connection of waiting.splice(0, MAX_HANDSHAKES_PER_ITERATION)) adopt(connection)
+  if (waiting.length > 0) setImmediate(adoptSome)
+  // The main thread sends more while this one computes its last handshakes.
+  else Atomics.notify(counters, ADOPTED_COUNT)
 }
 
 function adopt({ clientFd, plaintextFd, hello }: LentConnection): void {
   Atomics.add(counters, ADOPTED_COUNT, 1)
-  // The main thread sends more while this one performs its last handshake.
-  if (--scheduledCount === 0) Atomics.notify(counters, ADOPTED_COUNT)
   const client = new Socket({ ...SOCKET_OPTIONS, fd: clientFd })
   const plaintext = new Socket({ ...SOCKET_OPTIONS, fd: plaintextFd })
   const close = (): void => void client.destroy()

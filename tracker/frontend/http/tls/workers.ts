@@ -14,7 +14,7 @@ import {
 } from './messages.ts'
 
 /** Maximum number of connections on their way to one worker. The others wait in the fair queue. */
-const MAX_CONNECTIONS_IN_TRANSIT = 8
+const MAX_CONNECTIONS_IN_TRANSIT = 16
 /** The first worker is needed while the workers together use this many cores. */
 const MIN_BUSY_CORES = 0.1
 /** Each further one is needed if they use this much more. */
@@ -22,7 +22,7 @@ const BUSY_CORES_PER_WORKER = 0.5
 /** A worker that was not needed for this long gets no more connections, and ends with its last one. */
 const IDLE_TIMEOUT_MS = 30_000
 const RESTART_DELAY_MS = 5000
-const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 6 }
+const WORKER_HEAP_LIMITS = { maxYoungGenerationSizeMb: 24 }
 
 export type TlsWorkerOptions = {
   /** Returns the number of workers for which there are cores and memory. It can change at any time. */
