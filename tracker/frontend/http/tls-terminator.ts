@@ -102,6 +102,11 @@ export class TlsTerminator {
       return
     }
     const nowMs = monotonicMs()
+    if (this.overloadDetector.isTooLate(nowMs - handshake.arrivedAtMs)) {
+      this.owner.httpCounters.tlsRefused++
+      handshake.close()
+      return
+    }
     if (nowMs - handshake.queuedAtMs >= MIN_WAIT_FOR_WORKER_MS && this.canLend) this.workers.grow(nowMs)
     this.startedSinceCheck++
     this.owner.httpCounters.tls++
@@ -154,6 +159,8 @@ export class TlsTerminator {
 class Handshake implements TrackedConnection {
   readonly idleSinceMs = null
   readonly queuedAtMs = monotonicMs()
+  /** The time at which the client connected. After a stall, it is the earliest possible one. */
+  readonly arrivedAtMs: number
   readonly client: ClientAddress
   readonly quota: AddressQuota
   readonly isTrustedProxy: boolean
@@ -166,6 +173,7 @@ class Handshake implements TrackedConnection {
 
   constructor(stream: Socket | Descriptor, source: ConnectionSource, owner: TlsOwner, start: () => void) {
     this.stream = stream
+    this.arrivedAtMs = source.inputSinceMs
     this.client = source.client
     this.quota = source.quota
     this.isTrustedProxy = source.isTrustedProxy

@@ -7,11 +7,19 @@ const MAX_WAIT_SECONDS = 3
 const MAX_BURST_SECONDS = 60
 /** A queue of this length is never long, however few handshakes have started. */
 const MIN_LONG_QUEUE = 64
+/** An overload has ended when there was no excess for this long. */
+const OVERLOAD_END_SECONDS = 5
 
 export class OverloadDetector {
   /** The last seconds: the handshakes that started, and those that were left waiting. */
   private readonly recent: { startedCount: number; waitingCount: number }[] = []
   private longQueueSeconds = 0
+  private overloadSecondsLeft = 0
+
+  /** True if a handshake is refused at its turn, because an overload and a pause together have delayed it. */
+  isTooLate(waitedMs: number): boolean {
+    return this.overloadSecondsLeft > 0 && waitedMs > (MAX_WAIT_SECONDS + 1) * 1000
+  }
 
   /** Call it once per second. Returns the number of the waiting handshakes to refuse. */
   countExcess(waitingCount: number, startedCount: number): number {
@@ -23,7 +31,11 @@ export class OverloadDetector {
     const excess = waitingCount - Math.max(MIN_LONG_QUEUE, servedCount)
     this.longQueueSeconds = excess > 0 ? this.longQueueSeconds + 1 : 0
     const isBurst = (shrunkBy / MAX_WAIT_SECONDS) * MAX_BURST_SECONDS >= waitingCount
-    if (isBurst || this.longQueueSeconds <= MAX_WAIT_SECONDS) return 0
+    const isOverloaded =
+      this.overloadSecondsLeft > 0 || (!isBurst && this.longQueueSeconds > MAX_WAIT_SECONDS)
+    this.overloadSecondsLeft = Math.max(0, this.overloadSecondsLeft - 1)
+    if (!isOverloaded || excess <= 0) return 0
+    this.overloadSecondsLeft = OVERLOAD_END_SECONDS
     second.waitingCount -= excess
     return excess
   }

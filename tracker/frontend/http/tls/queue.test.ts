@@ -102,3 +102,16 @@ test('a pause at a busy hour refuses no client', () => {
   const capacityAt = (second: number) => (second === 10 || second === 11 ? 0 : CAPACITY)
   assert.deepEqual(simulate((second) => crowd(second, 0.95 * CAPACITY), capacityAt).refused, [])
 })
+
+test('a handshake is too late only during an overload', () => {
+  const detector = new OverloadDetector()
+  const isTooLateAfter = (seconds: number, waitingCount: number): boolean => {
+    for (let i = 0; i < seconds; i++) detector.countExcess(waitingCount, CAPACITY)
+    return detector.isTooLate(8000)
+  }
+  assert.equal(isTooLateAfter(10, CAPACITY), false)
+  assert.equal(isTooLateAfter(5, 10 * CAPACITY), true)
+  assert.equal(detector.isTooLate(3000), false)
+  assert.equal(isTooLateAfter(1, 0), true)
+  assert.equal(isTooLateAfter(5, 0), false)
+})
