@@ -64,7 +64,7 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
     // Code that V8 has not optimized yet would make the first rate too low.
     await sleep(WINDOW_MS)
     using limit = new CpuLimit(replica.program.pid, CORES)
-    await sleep(2 * WINDOW_MS)
+    await sleep(4 * WINDOW_MS)
     assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
     const firstRate = load.rateOf(performance.now() - WINDOW_MS, WINDOW_MS)
     assert.ok(firstRate > 0, 'no request succeeds')

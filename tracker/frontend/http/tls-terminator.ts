@@ -11,7 +11,7 @@ import { monotonicMs } from '../../threads/state.ts'
 import type { ConnectionOwner, TrackedConnection } from './connection-owner.ts'
 import { HANDSHAKE_TIMEOUT_MS, REQUEST_ARRIVAL_TIMEOUT_MS, SOCKET_OPTIONS } from './request/socket-limits.ts'
 import type { AddressQuota, ConnectionSource } from './scheduling.ts'
-import { OverloadDetector } from './tls/overload.ts'
+import { OverloadDetector, REFUSAL_WAIT_MS } from './tls/overload.ts'
 import { MAX_HANDSHAKES_PER_ITERATION, TlsHandshakeQueue } from './tls/queue.ts'
 import { type TlsWorkerOptions, TlsWorkers } from './tls/workers.ts'
 
@@ -79,7 +79,7 @@ export class TlsTerminator {
   check(nowMs: number): void {
     const excess = this.overloadDetector.countExcess(this.queue.count(), this.startedSinceCheck)
     this.startedSinceCheck = 0
-    if (excess > 0) for (const handshake of this.queue.takeFromBusiest(excess)) handshake.close()
+    if (excess > 0) for (const handshake of this.queue.takeFromBusiest(excess)) handshake.refuse()
     this.owner.httpCounters.tlsRefused += excess
     this.hasLendingFailed = false
     if (this.owner.poller !== null) this.workers.check(nowMs)
@@ -157,7 +157,8 @@ export class TlsTerminator {
 
 /** A connection that has sent a ClientHello and has no plaintext yet. It counts against all limits. */
 class Handshake implements TrackedConnection {
-  readonly idleSinceMs = null
+  /** A refused connection is idle, so it keeps no other client out. */
+  idleSinceMs: number | null = null
   readonly queuedAtMs = monotonicMs()
   /** The time at which the client connected. After a stall, it is the earliest possible one. */
   readonly arrivedAtMs: number
@@ -199,6 +200,12 @@ class Handshake implements TrackedConnection {
     this.stream = stream
     this.deadlineMs = monotonicMs() + timeoutMs
     return this.takeHello()
+  }
+
+  refuse(): void {
+    this.takeHello()
+    this.idleSinceMs = this.arrivedAtMs
+    this.deadlineMs = this.arrivedAtMs + REFUSAL_WAIT_MS
   }
 
   /** Stops tracking the connection, and leaves it open. */

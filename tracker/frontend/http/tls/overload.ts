@@ -3,6 +3,11 @@
 
 /** A queue is long if serving it takes longer than this. libtorrent waits 5 s for a `stopped`. */
 const MAX_WAIT_SECONDS = 3
+/**
+ * A refused client learns of it after this long. Were it told at once, the retries of many clients could take
+ * the time of the handshakes.
+ */
+export const REFUSAL_WAIT_MS = (MAX_WAIT_SECONDS + 1) * 1000
 /** A long queue is left alone if it shrinks fast enough to be gone within this time. */
 const MAX_BURST_SECONDS = 60
 /** A queue of this length is never long, however few handshakes have started. */
@@ -18,7 +23,7 @@ export class OverloadDetector {
 
   /** True if a handshake is refused at its turn, because an overload and a pause together have delayed it. */
   isTooLate(waitedMs: number): boolean {
-    return this.overloadSecondsLeft > 0 && waitedMs > (MAX_WAIT_SECONDS + 1) * 1000
+    return this.overloadSecondsLeft > 0 && waitedMs > REFUSAL_WAIT_MS
   }
 
   /** Call it once per second. Returns the number of the waiting handshakes to refuse. */
