@@ -92,6 +92,17 @@ test('lent connections count against their address, and none is lent while files
   assert.deepEqual(statusCodesIn(String(await buffer(refused))), [503])
 })
 
+test('one busy worker counts as a share of all that the limit allows', async (t) => {
+  const owner = { onRoom: () => {}, onHandshakeFailed: () => {} }
+  const workers = new TlsWorkers({ readLimit: () => 4, onError: assert.ifError }, owner)
+  t.after(() => workers.stop())
+  const started = once(process, 'worker')
+  workers.grow(0)
+  const [worker] = (await started) as [Worker]
+  t.mock.method(worker.performance, 'eventLoopUtilization', () => ({ active: 1000 }))
+  assert.equal(workers.idleMs(1000), 750)
+})
+
 test('the pool grows on demand within its limit, and shrinks with the limit and when idle', async (t) => {
   let limit = 2
   const owner = { onRoom: () => {}, onHandshakeFailed: () => {} }
