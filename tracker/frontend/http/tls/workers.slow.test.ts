@@ -99,8 +99,10 @@ test('one busy worker counts as a share of all that the limit allows', async (t)
   const started = once(process, 'worker')
   workers.grow(0)
   const [worker] = (await started) as [Worker]
-  t.mock.method(worker.performance, 'eventLoopUtilization', () => ({ active: 1000 }))
-  assert.equal(workers.idleMs(1000), 750)
+  const mocked = t.mock.method(worker.performance, 'eventLoopUtilization', () => ({ active: 1e6, idle: 0 }))
+  assert.equal(workers.idleMs(1e6), 750_000)
+  mocked.mock.mockImplementation(() => ({ active: 2e6, idle: -1 }))
+  assert.equal(workers.idleMs(1e6), 750_000, 'an ending worker counts as busy')
 })
 
 test('the pool grows on demand within its limit, and shrinks with the limit and when idle', async (t) => {

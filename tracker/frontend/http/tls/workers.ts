@@ -232,7 +232,9 @@ class TlsWorker {
   /** Returns the time since the last call in which the thread worked, was throttled or waited for a CPU. */
   takeBusyMs(): number {
     const before = this.reportedBusyMs
-    this.reportedBusyMs = Math.max(before, this.thread.performance.eventLoopUtilization().active)
+    const { active, idle } = this.thread.performance.eventLoopUtilization()
+    // For a thread that is ending, Node.js reports an idle time of -1, and its whole life as active.
+    if (idle >= 0) this.reportedBusyMs = Math.max(before, active)
     return this.reportedBusyMs - before
   }
 
