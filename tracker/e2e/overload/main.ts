@@ -26,7 +26,6 @@ type Scene = { readonly cluster: Replicas; readonly replica: Replica; readonly l
 
 /** Each resolves when its fault has ended. */
 const TRIGGERS: Record<string, (scene: Scene) => Promise<unknown>> = {
-  'a pause': ({ replica }) => pause(replica),
   'a slow disk': async ({ cluster, replica }) => {
     const fault = { own: 'OWN_FAULT_SLOW_DISK', delayMs: FAULT_MS / 2, durationMs: FAULT_MS }
     await Promise.all(
@@ -36,8 +35,12 @@ const TRIGGERS: Record<string, (scene: Scene) => Promise<unknown>> = {
     await sleep(fault.durationMs + fault.delayMs)
   },
   'all clients reconnect': async ({ load }) => load.disconnect(),
-  // This comes last, because the saturated replica may win.
-  'an election': async ({ cluster }) => pause(await cluster.waitForLeader()),
+  'an election': async ({ cluster, replica }) => {
+    await pause(await cluster.waitForLeader())
+    // As the leader, the saturated replica would have more work than before.
+    if ((await cluster.leader()) === replica) await cluster.transferLeadershipTo(cluster.all[1]!)
+  },
+  'a pause': ({ replica }) => pause(replica),
 }
 
 const command = suiteCommand(
@@ -66,11 +69,10 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
     using limit = new CpuLimit(replica.program.pid, CORES)
     await sleep(4 * WINDOW_MS)
     assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
-    const firstRate = load.rateOf(performance.now() - WINDOW_MS, WINDOW_MS)
-    assert.ok(firstRate > 0, 'no request succeeds')
     for (const [trigger, inject] of Object.entries(TRIGGERS))
       await t.test(`${name} recovers after ${trigger}`, NO_TIMEOUT, async (t) => {
         const rateBefore = load.rateOf(performance.now() - 2 * WINDOW_MS, 2 * WINDOW_MS)
+        assert.ok(rateBefore > 0, 'no request succeeds')
         await inject({ cluster, replica, load })
         const endedAtMs = performance.now()
         await sleep(MAX_RECOVERY_MS + WINDOW_MS)
