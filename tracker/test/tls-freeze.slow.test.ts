@@ -28,7 +28,7 @@ function request(headers = 'Connection: close\r\n'): string {
 
 test('after a freeze, lent and pipelined requests expire, and those after a new handshake do not', async (t) => {
   const folder = createTempDir(t)
-  const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+  const pair = createCertificateAuthority('Skep test', 2).issue({ names: ['127.0.0.1'], days: 1 })
   const tlsFlags = (['key', 'cert'] as const).map((part) => {
     writeFileSync(join(folder, part), pair[part])
     return `--tls-${part}=${join(folder, part)}`

@@ -50,7 +50,7 @@ const command = suiteCommand(
 const { folder, options } = await enterSuite<{ tree?: string }>(command)
 if (process.getuid?.() !== 0) skipSuite('root', 'the overload suite needs cgroups')
 const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
-const pair = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+const pair = createCertificateAuthority('Skep test', 2).issue({ names: ['127.0.0.1'], days: 1 })
 const tlsFlags = (['key', 'cert'] as const).map((part) => {
   writeFileSync(join(folder, part), pair[part])
   return `--tls-${part}=${join(folder, part)}`

@@ -20,7 +20,7 @@ import {
 import { TlsWorkers } from './workers.ts'
 
 const WAIT_MS = 60_000
-const pem = createCertificateAuthority('Test', 2).issue({ names: ['127.0.0.1'], days: 1 })
+const pem = createCertificateAuthority('Skep test', 2).issue({ names: ['127.0.0.1'], days: 1 })
 const certificate = {
   value: { pem, missingIssuer: '', names: '', validFrom: 0, expiresAt: 0, context: createSecureContext(pem) },
 }
