@@ -61,3 +61,12 @@ test('reports an address that keeps changing ever more rarely, and its last chan
   const phases = [flapping, flapping, flapping, () => HOME, () => HOME, () => HOME, flapping]
   assert.deepEqual(phases.map(reportsInAnHour), [7, 1, 1, 1, 0, 0, 7])
 })
+
+test('reports a new local address at once, although the external one keeps changing', () => {
+  const { detector, poll } = createMachine()
+  for (let i = 0; i < 720; i++) {
+    detector.recordExternalAddress('a', `address ${i}`)
+    poll(HOME)
+  }
+  assert.deepEqual([poll(OFFICE), poll(OFFICE)], ['address', null])
+})

@@ -24,8 +24,9 @@ export class NetworkChangeDetector {
   /** The source addresses when the machine was last online. */
   private sourceAddresses = ''
   private readonly externalAddressByObserver = new Map<string, string>()
-  private hasNewAddress = false
-  private lastReport = { atMs: Number.NEGATIVE_INFINITY, waitMs: 0, count: 0 }
+  /** Each has its own wait, so that neither a tracker nor a pool of NAT addresses delays a move. */
+  private readonly localChange = new RateLimitedChange()
+  private readonly externalChange = new RateLimitedChange()
 
   /**
    * Records an observation, and returns the change to report, if any. `addresses` is empty while the machine
@@ -39,7 +40,7 @@ export class NetworkChangeDetector {
     const wasOffline = this.isOffline
     this.isOffline = addresses === ''
     if (!this.isOffline) {
-      this.hasNewAddress ||= ![addresses, ''].includes(this.sourceAddresses)
+      this.localChange.isPending ||= ![addresses, ''].includes(this.sourceAddresses)
       this.sourceAddresses = addresses
       if (this.takeNewAddress(monotonicMs + this.suspendedMs)) return 'address'
     }
@@ -52,18 +53,30 @@ export class NetworkChangeDetector {
    */
   recordExternalAddress(observer: string, address: string): void {
     const known = this.externalAddressByObserver
-    this.hasNewAddress ||= (known.get(observer) ?? address) !== address
+    this.externalChange.isPending ||= (known.get(observer) ?? address) !== address
     if (known.size < MAX_EXTERNAL_ADDRESSES || known.has(observer)) known.set(observer, address)
   }
 
   private takeNewAddress(nowMs: number): boolean {
-    const { atMs, waitMs, count } = this.lastReport
-    if (!this.hasNewAddress || nowMs < atMs + waitMs) return false
-    const step = nowMs > atMs + waitMs + ADDRESS_BACKOFF.maxMs ? 0 : count
-    this.lastReport = { atMs: nowMs, waitMs: backoffMs(ADDRESS_BACKOFF, step), count: step + 1 }
-    this.hasNewAddress = false
+    const { localChange, externalChange } = this
+    if (!localChange.claimReport(nowMs) && !externalChange.claimReport(nowMs)) return false
+    localChange.isPending = externalChange.isPending = false
     // All trackers will now see a new address, which is the same change.
     this.externalAddressByObserver.clear()
+    return true
+  }
+}
+
+class RateLimitedChange {
+  isPending = false
+  private lastReport = { atMs: Number.NEGATIVE_INFINITY, waitMs: 0, count: 0 }
+
+  /** True if the change is pending and may be reported now. That starts the next wait. */
+  claimReport(nowMs: number): boolean {
+    const { atMs, waitMs, count } = this.lastReport
+    if (!this.isPending || nowMs < atMs + waitMs) return false
+    const step = nowMs > atMs + waitMs + ADDRESS_BACKOFF.maxMs ? 0 : count
+    this.lastReport = { atMs: nowMs, waitMs: backoffMs(ADDRESS_BACKOFF, step), count: step + 1 }
     return true
   }
 }

@@ -342,8 +342,8 @@ type HttpReplyContext = Pick<AnnounceParams, 'event' | 'port' | 'onPeers'> & {
   /** True if the user has specified this tracker. */
   readonly isConfigured?: boolean
   onTrackerId(id: string): void
-  /** Starts to resolve the peers that have a host name, and returns their number. */
   onExternalIp?(bytes: Uint8Array): void
+  /** Starts to resolve the peers that have a host name, and returns their number. */
   resolvePeerHostNames(peers: readonly Peer[]): number
 }
 
