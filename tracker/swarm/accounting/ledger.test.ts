@@ -276,6 +276,13 @@ test('presence keeps a displaced client until it expires or is revoked, but not 
   assert.deepEqual(linesAfter(50), ['solo expired'])
 })
 
+test('a client that announces with and without its passkey joins and completes once', () => {
+  const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, details: true }))
+  for (const fields of [START, { event: 'completed', left: 0 } as const])
+    site.announce(fields, {}, { user: null })
+  assert.deepEqual([site.store.readCounter('joins'), site.store.readCounter('completions')], [1, 1])
+})
+
 test('presence has both endpoints of a dual-stack client', () => {
   const site = new TestSite(bootstrappedStore({ ...SMALL_LIMITS, details: true }))
   const { presence } = site.applier.tableWriter.accounting

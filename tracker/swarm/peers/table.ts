@@ -270,11 +270,13 @@ export class TableWriter {
     return true
   }
 
-  /** Call before the record at words[at] overwrites the peer `unit`. True if that peer's client stays. */
+  /** Call before the record at words[at] overwrites the peer `unit`. True if another client stays behind. */
   private displacePeer(k: number, family: PeerSetPool, unit: number, words: Int32Array, at: number): boolean {
     if (this.store.clusterVersion < ROAMING_CLIENTS_VERSION) return false
     const client = clientOfPeer(this.store, k, family, unit)
-    return client !== null && this.accounting.displace(client, words, at)
+    if (client === null || !this.accounting.displace(client, words, at)) return false
+    // While passkeys are optional, one client may announce both with and without its passkey.
+    return this.isPeerOfOtherClient(k, family, unit, words, at)
   }
 
   /** True if the client with this tag is a seeder in one address family, with no completion left to count. */
