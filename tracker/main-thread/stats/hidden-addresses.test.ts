@@ -105,3 +105,8 @@ test('does not warn of a client that has a new port every ten minutes', () => {
   for (let i = 1; i < 60; i++)
     assert.equal(replica.after(1, from('8.8.8.8', 200, { ports: 1, firstPort: i })) + replica.after(599), '')
 })
+
+test('does not warn of a shared seedbox with 40 users, whichever ports they have', () => {
+  for (let firstPort = 0; firstPort < 4100; firstPort += 41)
+    assert.equal(new Replica().after(1, from('8.8.8.8', 240, { ports: 41, firstPort })), '', `${firstPort}`)
+})
