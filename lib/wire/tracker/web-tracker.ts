@@ -163,8 +163,8 @@ export function scrapeReply(files: ReadonlyMap<string, WebCounts>, interval: num
  * Encodes a message that only sets the announce interval. After a reconnect, WebTorrent has no announce timer
  * until a message without a failure gives it one.
  */
-export function intervalReply(infoHash: string): string {
-  return JSON.stringify({ action: 'announce', info_hash: infoHash, interval: MAX_WEB_INTERVAL_SECONDS })
+export function intervalReply(infoHash: string, interval: number): string {
+  return JSON.stringify({ action: 'announce', info_hash: infoHash, interval })
 }
 
 /**

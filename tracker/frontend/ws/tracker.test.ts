@@ -180,7 +180,7 @@ test('expires the torrent that an open socket no longer announces, and keeps its
   announceOther()
   w.advanceSeconds(20)
   assert.deepEqual([w.swarmCounts, w.replica.store.webPeerCount, w.counts.expired], [[0, 0], 1, 1])
-  assert.deepEqual(ann.takeReceived(), [{ action: 'announce', info_hash: INFO_HASH, interval: 120 }])
+  assert.deepEqual(ann.takeReceived(), [{ action: 'announce', info_hash: INFO_HASH, interval: 10 }])
   assert.equal(w.announce(ann, 'ann', { left: 0 })[0]!.complete, 1)
 })
 

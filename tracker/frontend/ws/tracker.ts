@@ -431,7 +431,7 @@ export class WebTracker {
       const isShort = activity.intervalMs > 0 && activity.intervalMs < OFFER_LIFETIME_MS
       if (!isShort || connections[0] !== client) continue
       activity.intervalMs = 1000 * MAX_WEB_INTERVAL_SECONDS
-      client.send(intervalReply(infoHashAndPeerId.slice(0, 20)))
+      client.send(intervalReply(infoHashAndPeerId.slice(0, 20), MAX_WEB_INTERVAL_SECONDS))
     }
   }
 

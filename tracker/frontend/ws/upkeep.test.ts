@@ -43,6 +43,19 @@ test('a peer that applies a shorter interval one announce late is neither late n
   assert.deepEqual(peers, [['ann', false]])
 })
 
+test('an expiry does not give a peer that applies intervals late one that makes it expire again', (t) => {
+  const w = new Fixture(t)
+  const ann = new FakeClient()
+  // It got this interval on an earlier socket.
+  let seconds = 120
+  for (let i = 0; i < 5; i++) {
+    const responses = w.announce(ann, 'ann')
+    w.advanceSeconds(seconds)
+    seconds = [...responses, ...ann.takeReceived()].at(-1)!.interval as number
+  }
+  assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 1])
+})
+
 test("a page's intervals grow with its swarms, and its first ones are taken back when it has very many", (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()

@@ -2,7 +2,7 @@
 // changes, so they share one commit per second. A peer is checked only when it may have become late or have
 // expired, and after a change of the cluster's rules. It has no sockets or timers.
 
-import { intervalReply } from '@skep/wire/tracker/web-tracker.ts'
+import { intervalReply, MAX_WEB_INTERVAL_SECONDS } from '@skep/wire/tracker/web-tracker.ts'
 import { INVALID } from '../../announce/outcomes.ts'
 import type { AnnouncePipeline } from '../../announce/pipeline.ts'
 import { hasOtherOwningRun } from '../../swarm/peers/socket-owners.ts'
@@ -133,9 +133,11 @@ export class PeerUpkeep {
     counts.expired++
     registry.removePeer(peer)
     this.markOutdated(peer)
+    // Trystero applies this after its next announce, so a longer one would make it expire again.
+    const seconds = peer.activity.intervalMs / 1000 || MAX_WEB_INTERVAL_SECONDS
     for (const client of peer.connections) {
       // A browser that is still there, but has no announce timer, returns after this.
-      client.send(intervalReply(peer.infoHashAndPeerId.slice(0, 20)))
+      client.send(intervalReply(peer.infoHashAndPeerId.slice(0, 20), seconds))
       // After a permanent failure, the replica that holds the socket does not announce the peer again.
       shardProxy?.onPeerOutcome(client, peer.infoHashAndPeerId, INVALID)
     }
