@@ -204,6 +204,15 @@ test('a repeated offer waits for the answer of its recipient, and then goes on t
   assert.deepEqual(offerCounts(), [1, 1], 'an offer stands only until the next announce is due')
 })
 
+test('a second connection of a peer, which gets no interval from the budget, leaves no standing offer', (t) => {
+  const w = new Fixture(t)
+  for (const name of ['ann', 'bob', 'cleo']) w.announce(new FakeClient(), name)
+  const [second, offer] = [new FakeClient(), offers('1')]
+  for (let i = 0; i < 2; i++) w.announce(second, 'ann', offer)
+  w.advanceSeconds(10)
+  assert.deepEqual([w.counts.offersDelivered, w.counts.offersPassedOn], [1, 0])
+})
+
 test('most offers stay on their replica, but the first of each announce has no preference', (t) => {
   const w = replicaOfCluster(t)
   for (let i = 0; i < 60; i++) w.addRemotePeer(`far${i}`, { from: addressOf(`9.9.${i}.9`) })

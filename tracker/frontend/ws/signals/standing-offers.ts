@@ -27,6 +27,8 @@ export class StandingOffers {
 
   /** Keeps the offer if its sender has the shortest interval. The budget of those limits their number. */
   keep(sender: WebPeer, offer: Offer, candidates: readonly OfferRecipient[], nowMs: number): void {
+    // Only the first connection draws on that budget, and another may be an impostor's.
+    if (sender.lastAnnouncingClient !== sender.connections[0]) return
     if (sender.activity.intervalMs > 1000 * MIN_INTERVAL_SECONDS || offer.sdp.length > MAX_SDP_LENGTH) return
     const recipients = candidates.filter(({ detail }) => !isLateBrowser(detail))
     this.offersBySender.set(sender, { offer, recipients, endsAtMs: nowMs + LIFETIME_MS })
