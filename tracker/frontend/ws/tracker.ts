@@ -27,7 +27,7 @@ import { APPLIED, type ChangeCommitResult } from '../../threads/outcome.ts'
 import { PendingChanges, type PendingCommit } from '../../threads/pending.ts'
 import type { FrontEndRingBuffers } from '../../threads/producer.ts'
 import { WordRing } from '../../threads/ring.ts'
-import { networkKeyOf } from '../http/scheduling.ts'
+import { addressKeyOf, networkKeyOf } from '../http/scheduling.ts'
 import type { WebCounts } from './connection/counters.ts'
 import { WebChangeRecord } from './peers/change-record.ts'
 import {
@@ -408,7 +408,9 @@ export class WebTracker {
     if (connections[0] !== client) return activity.intervalMs / 1000 || this.pipeline.intervalSeconds
     peer.aloneSinceMs = announcer.browserCount > 1 ? null : (peer.aloneSinceMs ?? nowMs)
     // A page creates offers for each swarm at each replica that it lists.
-    const socketCount = connections.length + announcer.otherMembersOf(announcer.clientOwnerMask).length
+    let socketCount = announcer.otherMembersOf(announcer.clientOwnerMask).length
+    for (const other of connections)
+      if (other === client || addressKeyOf(other.from) === addressKeyOf(client.from)) socketCount++
     const announceCount = peerCountOf(client) * socketCount
     if (announceCount * offers.length > MAX_OFFERS_WITH_EARLY_ANNOUNCES) this.endShortIntervals(client)
     const wanted = Math.max(

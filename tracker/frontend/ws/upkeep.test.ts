@@ -184,3 +184,15 @@ test("another connection cannot shorten a peer's interval, which would make it e
   w.advanceSeconds(119)
   assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
 })
+
+test("only connections from a peer's own address lengthen its interval", (t) => {
+  const intervalBeside = (address: string) => {
+    const w = new Fixture(t)
+    const ann = new FakeClient('8.1.1.1')
+    w.announce(ann, 'ann', {}, 'o'.repeat(20))
+    w.announce(ann, 'ann')
+    for (let i = 0; i < 3; i++) w.announce(new FakeClient(address), 'ann')
+    return w.announce(ann, 'ann', offers(...'12345'))[0]!.interval
+  }
+  assert.deepEqual([intervalBeside('8.1.1.1'), intervalBeside('6.6.6.6')], [120, 10])
+})
