@@ -307,7 +307,9 @@ test('names and finds the swarms of torrents that only the agent knows', async (
   await checkCurrentScreen(page, 'the list of swarms')
 })
 
-test("names the user of a swarm's peer", async ({ testbed }) => {
+test("names the user of a swarm's peer, and reopens its stream when the tab has been hidden", async ({
+  testbed,
+}) => {
   const { agent } = await startCluster(testbed, { SKEP_PASSKEYS: 'optional' }, 1)
   const page = await testbed.openPage(agent.url, DESKTOP)
   await page.getByRole('link', { name: 'Cluster' }).click()
@@ -325,6 +327,11 @@ test("names the user of a swarm's peer", async ({ testbed }) => {
   await expect(page.getByRole('row', { name: '127.0.0.1:7001' })).toContainText('ada')
   await page.setViewportSize(PHONE.viewport)
   await expect(page.getByRole('list', { name: 'Peers' })).toContainText('User: ada')
+  const closed = page.waitForEvent('requestfailed', (request) => request.url().endsWith('/WatchSwarms'))
+  await page.evaluate("document.dispatchEvent(new Event('visibilitychange'))")
+  await closed
+  await announce(http, 7002, INFO_HASH, '-qB5140-', path)
+  await expect(page.getByText('127.0.0.1:7002')).toBeVisible()
 })
 
 test('shows a stopped single replica, and new links name its new ports', async ({ testbed }) => {

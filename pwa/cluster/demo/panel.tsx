@@ -29,7 +29,7 @@ export function DemoPanel() {
   useEffect(
     () =>
       pollWhileVisible(RECONNECT_DELAY_MS, (signal) =>
-        watchDemo(setState, signal).catch(() => setState('lost')),
+        watchDemo(setState, signal).catch(() => signal.aborted || setState('lost')),
       ),
     [],
   )

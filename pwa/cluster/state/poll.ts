@@ -10,13 +10,17 @@ export const changeCount = signal(0)
 
 /**
  * Calls `poll` now and `intervalMs` after each call has ended, except while the tab is hidden. Returns a
- * function that stops this and aborts `signal`.
+ * function that stops this. Both that and hiding the tab abort `signal`.
  */
 export function pollWhileVisible(intervalMs: number, poll: (signal: AbortSignal) => unknown): () => void {
   const end = new AbortController()
   const repeat = async (): Promise<void> => {
     if (end.signal.aborted) return
-    if (!document.hidden) await poll(end.signal)
+    // Over HTTP/1.1, all tabs share six connections, so a hidden one must not keep a stream open.
+    const call = new AbortController()
+    document.addEventListener('visibilitychange', () => call.abort(), { signal: call.signal })
+    if (!document.hidden) await poll(AbortSignal.any([end.signal, call.signal]))
+    call.abort()
     setTimeout(repeat, intervalMs)
   }
   void repeat()
