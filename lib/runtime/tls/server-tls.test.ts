@@ -5,13 +5,14 @@ import { once } from 'node:events'
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer, get, type IncomingMessage } from 'node:http'
 import { get as getSecure } from 'node:https'
-import { type AddressInfo, connect } from 'node:net'
+import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { test } from 'node:test'
+import { connect as connectTls } from 'node:tls'
 import { createCertificateAuthority } from './certificate-authority.ts'
 import { openCertificate } from './certificates.ts'
-import { enableTls } from './server-tls.ts'
+import { enableTls, TlsAcceptor } from './server-tls.ts'
 
 const ca = createCertificateAuthority('Skep test', 30)
 
@@ -54,4 +55,19 @@ test('serves TLS and plaintext on one port, reloads the certificate and closes s
   server.close()
   stop()
   await closed
+})
+
+test('closes a connection that is reset right after its handshake and its request', async (t) => {
+  const acceptor = new TlsAcceptor({ value: { pem: ca.issue({ names: ['127.0.0.1'], days: 30 }) } })
+  const server = createTcpServer({ pauseOnConnect: true }).listen(0, '127.0.0.1')
+  t.after(() => server.close())
+  await once(server, 'listening')
+  const client = connect((server.address() as AddressInfo).port, '127.0.0.1')
+  const secured = connectTls({ socket: client, rejectUnauthorized: false })
+  secured.on('secureConnect', () => secured.write('request', () => client.resetAndDestroy()))
+  const [socket] = (await once(server, 'connection')) as [Socket]
+  t.after(() => socket.destroy())
+  const { promise, resolve } = Promise.withResolvers()
+  acceptor.accept(socket, Buffer.alloc(0), resolve)
+  assert.equal(await promise, null)
 })

@@ -64,9 +64,11 @@ export class TlsAcceptor {
     if (this.server !== null && this.serverCertificate === value) return this.server
     const options = { ...value.pem, minVersion: 'TLSv1.2', ALPNProtocols: this.protocols } as const
     this.server = createServer({ ...options, handshakeTimeout: HANDSHAKE_TIMEOUT_MS })
-    this.server.on('secureConnection', (secured) =>
-      this.pendingHandshakes.get(connectionKey(secured))?.(secured),
-    )
+    this.server.on('secureConnection', (secured) => {
+      // A connection that was reset has no address, so its key is not the one that it had.
+      if (secured.remoteAddress === undefined) secured.destroy()
+      else this.pendingHandshakes.get(connectionKey(secured))?.(secured)
+    })
     this.server.on('tlsClientError', (_, secured) => secured.destroy())
     this.serverCertificate = value
     return this.server
