@@ -33,6 +33,8 @@ const RELAY_BUFFER_BYTES = 8192
 
 /** Maximum number of ready descriptors that are handled per event loop iteration. */
 export const MAX_EVENTS_PER_ITERATION = 32
+/** The same maximum, including the events that `extendDispatch` adds. */
+const MAX_EXTENDED_EVENTS_PER_ITERATION = 512
 
 const listen = declareFunction('int listen(int fd, int backlog)')
 const accept4 = declareFunction('int accept4(int fd, uintptr_t address, uintptr_t length, int flags)')
@@ -85,6 +87,7 @@ export class DescriptorPoller {
   private readonly watcher: { start(callback: () => void): void; stop(): void; close(): void }
   private pauseTimer: NodeJS.Timeout | undefined
   private isReady = false
+  private dispatchLimit = 0
 
   constructor(handler: DescriptorHandler) {
     this.handler = handler
@@ -136,11 +139,17 @@ export class DescriptorPoller {
    * a closed descriptor. `limit` is by default 0 unless the poller has reported work.
    */
   dispatch(limit = this.isReady ? MAX_EVENTS_PER_ITERATION : 0): number {
+    this.dispatchLimit = limit
     let n = 0
-    for (; n < limit && epollWait(this.fd, scratchAddress, 1, 0) === 1; n++)
+    for (; n < this.dispatchLimit && epollWait(this.fd, scratchAddress, 1, 0) === 1; n++)
       this.callbacksByFd.get(scratch[EPOLL_DATA_WORD]!)?.()
     this.isReady = false
     return n
+  }
+
+  /** Lets the running `dispatch` handle one more event, because the current one took little time. */
+  extendDispatch(): void {
+    if (this.dispatchLimit < MAX_EXTENDED_EVENTS_PER_ITERATION) this.dispatchLimit++
   }
 
   private accept(listener: number, onAccept: AcceptCallback): void {

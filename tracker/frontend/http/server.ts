@@ -331,6 +331,8 @@ class FrontEnd implements HttpFrontEnd, ConnectionOwner, TlsOwner {
     if (isAdmitted && this.tls !== null && input.charCodeAt(0) === TLS_HANDSHAKE_BYTE) {
       this.httpCounters.connections++
       this.tls.accept(descriptor, input, source)
+      // Handshakes must wait in their own queue. In the kernel's, an overload would go unnoticed.
+      if (this.connections.usedShare < 1) this.poller!.extendDispatch()
     } else if (isAdmitted && this.tlsMode !== 'required' && this.tryServeDirectly(descriptor, input, source))
       this.httpCounters.connections++
     else this.onConnection(descriptor.toSocket(input, SOCKET_OPTIONS), inputSinceMs)

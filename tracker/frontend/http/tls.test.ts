@@ -8,6 +8,7 @@ import { Agent, type RequestOptions, request } from 'node:https'
 import { connect, type Socket } from 'node:net'
 import { type TestContext, test } from 'node:test'
 import { type ConnectionOptions, createSecureContext, type TLSSocket, connect as tlsConnect } from 'node:tls'
+import { MAX_EVENTS_PER_ITERATION } from '@skep/native/tcp.ts'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import type { Certificate } from '@skep/runtime/tls/certificates.ts'
 import { externalIpText } from '@skep/wire/tracker/fixtures/http-tracker.ts'
@@ -265,6 +266,22 @@ test('serves an established connection during a flood of handshakes', async (t) 
   assert(done < many.length, 'the request waited for all handshakes')
   for (const socket of await Promise.all(many)) socket.destroy()
   first.destroy()
+})
+
+test('takes waiting handshakes from the accept queue faster than other connections', async (t) => {
+  const { port, frontEnd } = await setUpTls(t, {}, { maxConnections: 10_000 })
+  const sockets = Array.from({ length: 100 }, () => connect(port, '127.0.0.1').on('error', () => {}))
+  for (const socket of sockets) socket.write(Buffer.of(0x16))
+  let acceptedCount = 0
+  let largestBatch = 0
+  await waitUntil(() => {
+    const { connections } = frontEnd.counters()
+    largestBatch = Math.max(largestBatch, connections! - acceptedCount)
+    acceptedCount = connections!
+    return acceptedCount === sockets.length
+  })
+  for (const socket of sockets) socket.destroy()
+  assert(largestBatch > MAX_EVENTS_PER_ITERATION, `at most ${largestBatch} per event loop iteration`)
 })
 
 test('responds with 400 to a TLS handshake when no certificate is configured', async (t) => {
