@@ -56,7 +56,10 @@ test('after a freeze, lent and pipelined requests expire, and those after a new 
       readFileSync(`/proc/${replica.child.pid}/status`, 'utf8').includes('T (stopped)'),
     )
     const old = lent.map((socket) => send(socket, request()))
-    old.push(send(connect(target), request('').repeat(PIPELINED_COUNT) + request()))
+    const plain = connect(target)
+    old.push(send(plain, request('').repeat(PIPELINED_COUNT) + request()))
+    // Its requests are written only now, which on a busy machine could be after the freeze.
+    await once(plain, 'connect')
     const fresh = send(openTls(), request())
     await sleep(FREEZE_MS)
     replica.child.kill('SIGCONT')
