@@ -80,11 +80,15 @@ test('a lent connection passes on backpressure, and ends after its last response
 })
 
 test('lent connections count against their address, and none is lent while files are short', async (t) => {
-  const { frontEnd, port, open } = await setUpWorker(t, { maxOpenFiles: 40, maxWebSockets: 32 })
-  // An incomplete request keeps a connection from being replaced.
+  const { frontEnd, port, open } = await setUpWorker(t, {
+    maxOpenFiles: 40,
+    maxWebSockets: 32,
+    metricsText: () => new Promise(() => {}),
+  })
+  // A connection that awaits a response is not replaced, and has no timeout.
   for (let n = 0; n < 16; n++) {
     const socket = await open()
-    socket.write(`${rawGetRequest('/livez')}GET /`)
+    socket.write(rawGetRequest('/livez') + rawGetRequest('/metrics'))
     await once(socket, 'data')
     if (n === 2) assert.deepEqual([frontEnd.counters().tls, frontEnd.counters().tlsLent], [3, 2])
   }
