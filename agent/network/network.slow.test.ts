@@ -44,7 +44,7 @@ test('only agent/network opens sockets to other machines', () => {
   const files = globSync('**/*.ts', {
     cwd: root,
     exclude: [
-      'network/{bound-interface,dns,native-udp,network,pending-socket,socks,udp-port}.ts',
+      'network/{bound-interface,changes,dns,native-udp,network,pending-socket,socks,udp-port}.ts',
       '**/{e2e,fixtures,sim,test}',
       '**/*.test.ts',
     ],
@@ -54,8 +54,6 @@ test('only agent/network opens sockets to other machines', () => {
     'commands/connection.ts',
     // Probes a loopback port, to find out whether the other client is still running.
     'commands/import.ts',
-    // Reads the default route's source address, and sends nothing.
-    'discovery/network-changes.ts',
     // BEP 34 lookups, which are off with an interface or a proxy.
     'discovery/tracker-records.ts',
     // `HTTPS_PROXY`, which is ignored with an interface or a proxy.
