@@ -274,7 +274,12 @@ export class ReferenceModel {
     // A leave also evicts the client's entry at any other endpoint.
     const evicted = change.isStoppedEvent && passkeyAccount.hasPeer(totals.clientKey) ? findPeer() : undefined
     if (evicted !== undefined) swarmModel.swarms.get(swarm)!.peers.delete(evicted.address)
-    passkeyAccount.applyReportedTotals(totals, change.isStoppedEvent, () => findPeer() !== undefined)
+    // Without peer details, a restart looks like another user of the endpoint, so the old session stays.
+    let isDisplaced = false
+    const isPresent = (): boolean =>
+      findPeer() !== undefined ||
+      (isDisplaced ||= swarmModel.swarms.get(swarm)?.peers.has(change.peerAddressKey) === true)
+    passkeyAccount.applyReportedTotals(totals, change.isStoppedEvent, isPresent)
   }
 
   private applyChange(c: DecodedPeerChange): void {

@@ -138,16 +138,16 @@ export type ReportedTotals = ByteTotals & { readonly clientKey: string; readonly
 /** Reference model of the passkey's account, computed from the history. */
 export class PasskeyAccountModel {
   readonly accountedTotals: ByteTotals = { downloadedBytes: 0, uploadedBytes: 0 }
-  /** The clients that count as the passkey's peers. The value tells whether one is still in its swarm. */
+  /** The clients that count as the passkey's peers. The value tells whether one is still present. */
   private readonly peersByClientKey = new Map<string, () => boolean>()
   private readonly lastTotalsByClientKey = new Map<string, ByteTotals>()
   /** Totals from before a client's first known report. They count if its `started` arrives later. */
   private readonly baselinesByClientKey = new Map<string, ByteTotals>()
 
-  /** Applies the periodic sweep, which finds the clients that were replaced or removed by a restore. */
+  /** Applies the periodic sweep, which finds the clients that were removed, as by a restore. */
   dropDepartedPeers(): void {
-    for (const [clientKey, isInSwarm] of this.peersByClientKey)
-      if (!isInSwarm()) this.peersByClientKey.delete(clientKey)
+    for (const [clientKey, isPresent] of this.peersByClientKey)
+      if (!isPresent()) this.peersByClientKey.delete(clientKey)
   }
 
   hasPeer(clientKey: string): boolean {
@@ -155,9 +155,9 @@ export class PasskeyAccountModel {
   }
 
   /** Applies a report. Each simulated run has its own peer ID, so its highest totals are its bytes. */
-  applyReportedTotals(report: ReportedTotals, leave: boolean, isInSwarm: () => boolean): void {
+  applyReportedTotals(report: ReportedTotals, leave: boolean, isPresent: () => boolean): void {
     if (leave) this.peersByClientKey.delete(report.clientKey)
-    else this.peersByClientKey.set(report.clientKey, isInSwarm)
+    else this.peersByClientKey.set(report.clientKey, isPresent)
     const { clientKey, isStartedEvent } = report
     if (!this.lastTotalsByClientKey.has(clientKey)) {
       this.lastTotalsByClientKey.set(clientKey, { ...report })
