@@ -174,7 +174,7 @@ test('expires the torrent that an open socket no longer announces, and keeps its
   const w = new Fixture(t)
   const ann = new FakeClient()
   const announceOther = () => w.announce(ann, 'ann', {}, 'o'.repeat(20))
-  w.announce(ann, 'ann', { left: 0 })
+  w.announce(ann, 'ann', { left: 0, event: 'started' })
   announceOther()
   w.advanceSeconds(60)
   announceOther()

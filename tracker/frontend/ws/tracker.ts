@@ -236,7 +236,7 @@ export class WebTracker {
       // A stopped peer stays in the swarm if it has another WebSocket connection.
       if (peer !== undefined && !registry.unregister(peer, client))
         result = pipeline.serveWithoutChange(record.request, outcomes.SERVED)
-    } else if (registry.register(key, client, state, nowMs)) {
+    } else if (registry.register(key, client, state, nowMs, event === 'started')) {
       this.upkeep.onActivity(registry.get(key)!, nowMs)
       if (result === outcomes.AWAIT_COMMIT && this.tryServeBeforeCommit(announce)) result = outcomes.SERVED
     } else {

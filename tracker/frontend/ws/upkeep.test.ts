@@ -12,7 +12,7 @@ function joinMany(w: Fixture, count: number): FakeClient[] {
   return Array.from({ length: count }, (_, i) => {
     const client = new FakeClient(`9.${i >> 8}.${i & 255}.9`)
     w.nowMs += 10
-    w.announce(client, `--p${i}`)
+    w.announce(client, `--p${i}`, { event: 'started' })
     return client
   })
 }
@@ -36,14 +36,14 @@ test('a peer that applies a shorter interval one announce late is neither late n
   w.announce(ann, 'ann')
   w.nowMs += 240_000
   assert.equal(w.announce(ann, 'ann')[0]!.interval, 120)
-  w.announce(new FakeClient(), 'bob')
+  w.announce(new FakeClient(), 'bob', { event: 'started' })
   for (let i = 0; i < 3; i++) assert.equal(w.announce(ann, 'ann')[0]!.interval, 10)
   w.advanceSeconds(120)
   const peers = [...w.registry.peers()].map((peer) => [peer.infoHashAndPeerId.slice(20, 23), peer.isLate])
   assert.deepEqual(peers, [['ann', false]])
 })
 
-test('an expiry does not give a peer that applies intervals late one that makes it expire again', (t) => {
+test('a page that reconnects while it waits for a long interval does not expire', (t) => {
   const w = new Fixture(t)
   const ann = new FakeClient()
   // It got this interval on an earlier socket.
@@ -53,7 +53,7 @@ test('an expiry does not give a peer that applies intervals late one that makes 
     w.advanceSeconds(seconds)
     seconds = [...responses, ...ann.takeReceived()].at(-1)!.interval as number
   }
-  assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 1])
+  assert.deepEqual([w.swarmCounts, w.counts.expired], [[0, 1], 0])
 })
 
 test("a page's intervals grow with its swarms, and its first ones are taken back when it has very many", (t) => {

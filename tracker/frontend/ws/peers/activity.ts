@@ -7,6 +7,8 @@ import { MAX_WEB_INTERVAL_SECONDS } from '@skep/wire/tracker/web-tracker.ts'
 const MAX_INTERVAL_MS = 1000 * MAX_WEB_INTERVAL_SECONDS
 /** A peer is late when its announce is overdue by this long. */
 const GRACE_MS = 2000
+/** Gathering ICE candidates can delay an announce by this long. */
+const MAX_ANNOUNCE_DELAY_MS = 15_000
 /** A peer expires after this many of its usual gaps between announces without any message. */
 const LIFETIME_GAPS = 3
 /** A background tab may run its timers only once per minute, so no peer expires sooner. */
@@ -30,9 +32,12 @@ export class PeerActivity {
   private activeAtMs: number
   /** By how much the last announce came after its interval. Gathering ICE candidates can take seconds. */
   private delayMs = 0
+  private readonly keptUntilMs: number
 
-  constructor(nowMs: number) {
+  /** Without `started`, the page may have reconnected, and still wait for an interval of its last socket. */
+  constructor(nowMs: number, hasStarted: boolean) {
     this.announcedAtMs = this.activeAtMs = nowMs
+    this.keptUntilMs = hasStarted ? 0 : nowMs + MAX_INTERVAL_MS + MAX_ANNOUNCE_DELAY_MS
   }
 
   /** Records an announce, even one that fails. */
@@ -54,7 +59,10 @@ export class PeerActivity {
 
   get expiresAtMs(): number {
     const lifetimeMs = Math.max(MIN_LIFETIME_MS, LIFETIME_GAPS * this.usualGapMs)
-    return Math.min(this.activeAtMs + lifetimeMs, this.announcedAtMs + MAX_LIFETIME_MS)
+    return Math.max(
+      this.keptUntilMs,
+      Math.min(this.activeAtMs + lifetimeMs, this.announcedAtMs + MAX_LIFETIME_MS),
+    )
   }
 
   private get usualGapMs(): number {

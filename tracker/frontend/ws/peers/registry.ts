@@ -111,7 +111,13 @@ export class PeerRegistry {
   }
 
   /** Registers or updates a peer for a connection. Returns false if a limit is reached. */
-  register(infoHashAndPeerId: string, client: Client, announce: AnnouncedState, nowMs: number): boolean {
+  register(
+    infoHashAndPeerId: string,
+    client: Client,
+    announce: AnnouncedState,
+    nowMs: number,
+    hasStarted = false,
+  ): boolean {
     const announcedState = announcedStateOf(announce, nowMs)
     let peer = this.peersByKey.get(infoHashAndPeerId)
     const isKnown = peer !== undefined && client.announcedPeers.has(peer)
@@ -128,7 +134,7 @@ export class PeerRegistry {
         connections: [],
         lastAnnouncingClient: client,
         announcedState,
-        activity: new PeerActivity(nowMs),
+        activity: new PeerActivity(nowMs, hasStarted),
         isLate: false,
         aloneSinceMs: null,
         handshakes: new Handshakes(),
