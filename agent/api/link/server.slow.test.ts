@@ -25,6 +25,7 @@ import { TorrentHandle } from '../../session/torrent-handle.ts'
 import { isSeeding, makeTempDir, startTestAgent, waitForTorrent } from '../../test/fixtures/running-agent.ts'
 import { FILES, LARGE_FILE, request, SECRET_TEXT, share } from '../../test/fixtures/share.ts'
 import { renderPage } from './page.ts'
+import { Visit } from './visits.ts'
 
 test('serves a page without scripts, files with ranges, and only pictures and videos inline', async (t) => {
   const { url } = await share(t)
@@ -228,6 +229,8 @@ test('a visitor whose link is replaced while the metadata is read does not get t
     return await this.fileManager!.readContents()
   }
   t.mock.method(TorrentHandle.prototype, 'readContents', slowRead, { times: 1 })
+  // The periodic check of the link could end the connection before the response.
+  t.mock.method(Visit.prototype, 'close', () => {})
   assert.equal((await fetch(url)).status, 404)
 })
 
