@@ -3,8 +3,8 @@
 # A missing prerequisite fails its stage, unless testing/prerequisites.ts lists it as optional.
 export CI=true
 
-# Enough to keep two cores busy.
-DEFAULT_JOBS=4
+# Enough to keep two cores busy. More starve the tests of real processes.
+DEFAULT_JOBS=3
 
 stages=()
 declare -A default_command full_command is_concurrent
