@@ -69,7 +69,7 @@ test(
     writeFileSync(bad, `# mine\n${INFO_HASH_HEX}\n${INFO_HASH_HEX.slice(1)}\n`)
     execFileSync('mkfifo', [pipe])
     const start = (...more: string[]) =>
-      spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${dir}/data`, ...more])
+      spawnSkep(t, ['tracker', ...LOCAL_FLAGS_WITH_JSON_LOGS, `--data-dir=${createTempDir(t)}`, ...more])
     for (const [tracker, expected] of [
       [start(`--deny-list=${missing}`), /--deny-list .*none: no such file/],
       [start(`--allow-list=${bad}`), /--allow-list .*bad, line 3: .*1234.* is not an info_hash/],
