@@ -14,7 +14,7 @@ export type Library = (typeof LIBRARIES)[number]
 export type PageOptions = {
   readonly library: Library
   readonly address: string
-  /** The replicas that the page lists. */
+  /** The replicas that this page lists. */
   readonly replicas: readonly number[]
   /** The time that a message takes to or from the tracker. */
   readonly latencyMs: number

@@ -31,7 +31,7 @@ type Random = { drawRandom(): number }
 export type OfferHistory = {
   /** Returns the time of the last offer between the sender and a page, or 0 if they have not met. */
   metAtMs(pageId: number): number
-  /** True if the page has lately got many offers. */
+  /** True if this browser has lately got many offers. */
   isBusy(pageId: number): boolean
 }
 

@@ -34,7 +34,7 @@ export class PeerActivity {
   private delayMs = 0
   private readonly keptUntilMs: number
 
-  /** Without `started`, the page may have reconnected, and still wait for an interval of its last socket. */
+  /** Without `started`, the peer may have reconnected, and still wait for an interval of its last socket. */
   constructor(nowMs: number, hasStarted: boolean) {
     this.announcedAtMs = this.activeAtMs = nowMs
     this.keptUntilMs = hasStarted ? 0 : nowMs + MAX_INTERVAL_MS + MAX_ANNOUNCE_DELAY_MS

@@ -21,7 +21,7 @@ export class Meetings {
   /** Until this time, a second recipient of the last offer would answer in vain. */
   offerTakenUntilMs = 0
 
-  /** Returns the time of the last offer to or from the page, or 0 if there was none. */
+  /** Returns the time of the last offer to or from that page, or 0 if there was none. */
   metAtMs(pageId: number): number {
     const index = this.pageIds.indexOf(pageId)
     return index < 0 ? 0 : this.timesMs[index]!

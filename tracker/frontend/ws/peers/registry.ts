@@ -30,7 +30,7 @@ export interface Client {
   readonly passkey?: string | null
   /** The connection's peers, each with the state that this connection has last announced. */
   readonly announcedPeers: Map<WebPeer, AcceptedState>
-  /** The number of the page's peers that are not in `announcedPeers`, because other shards have them. */
+  /** The number of its peers that are not in `announcedPeers`, because other shards have them. */
   remotePeerCount?: number
   /** Sends a message. Returns false if it was dropped because the client is not reading. */
   send(text: string): boolean

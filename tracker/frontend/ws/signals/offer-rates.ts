@@ -1,4 +1,4 @@
-// How fast each page gets offers through this replica. Each costs the page an `RTCPeerConnection`. It is a
+// How fast each page gets offers through this replica. Each offer costs it an `RTCPeerConnection`. It is a
 // token bucket per page, but unlike `KeyedRateLimiter` it allocates nothing, because every announce asks it
 // about many pages. The caller supplies the time, in milliseconds.
 
