@@ -1,5 +1,6 @@
 // Reads files from a web seed (BEP 19). A response covers far more than the block that is read and stays
 // open, so that consecutive reads share one HTTP request. This also works if the server ignores `Range`.
+// Small files are requested early, or in one response if the server has the joined files (see urls.ts).
 
 import type { Agent, IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -8,7 +9,8 @@ import type { AddressPolicy } from '../../network/address-policy.ts'
 import { describeFetchError, openFollowingRedirects, parseRetryAfterSeconds } from '../../network/fetch.ts'
 import type { RateLimiter } from '../../peer/rate-limit.ts'
 import type { FileRange } from '../../storage/fs/layout.ts'
-import { webSeedFileUrl } from './urls.ts'
+import { type EarlyRequestLimit, EarlyRequests } from './early-requests.ts'
+import { JOINED_FILES_HEADER, joinedOffsetAt, joinedOffsetsOf, webSeedFileUrl } from './urls.ts'
 
 const MIB = 1024 * 1024
 /**
@@ -27,6 +29,10 @@ const MIN_DELIVERED_BYTES_TO_RESUME = 16 * 1024
 const SERVER_SILENCE_TIMEOUT_MS = 30_000
 /** HTTP statuses (408, 429, 503) that count as a failure of the whole server, not of the requested file. */
 const SERVER_BUSY_STATUSES = [408, 429, 503]
+/** HTTP statuses that are not how a server rejects too many connections. */
+const FILE_MISSING_STATUSES = [404, 409, 410, 416]
+/** The time that a server gets to notice that connections have closed. */
+const OVERLOAD_PAUSE_MS = 250
 
 export type WebSeedReaderOptions = {
   readonly url: string
@@ -35,6 +41,7 @@ export type WebSeedReaderOptions = {
   readonly userAgent: string
   /** HTTP connection pools by URL protocol (`http:` or `https:`). */
   readonly httpAgents: Readonly<Record<string, Agent>>
+  readonly earlyRequestLimit: EarlyRequestLimit
   /** The download rate limiter. The reader charges it for the response bytes that it discards. */
   readonly downloadLimiter: RateLimiter
   /**
@@ -48,9 +55,12 @@ export type WebSeedReaderOptions = {
 /** Thrown if the server works, but does not have the file, or not from a certain offset on. */
 export class FileUnavailableError extends Error {
   readonly unavailableFromOffset: number
+  /** True if the server may have rejected the connection rather than the file. */
+  readonly mayBeOverload: boolean
 
-  constructor(message: string, fromBytes = 0) {
+  constructor(message: string, fromBytes = 0, mayBeOverload = false) {
     super(message)
+    this.mayBeOverload = mayBeOverload
     this.unavailableFromOffset = fromBytes
   }
 }
@@ -64,6 +74,9 @@ export class WebSeedServerError extends Error {
     this.retryAfterSeconds = retryAfterSeconds
   }
 }
+
+/** The index under which the joined files are read like one file. */
+const JOINED = -1
 
 /** An open response. Offsets are in bytes from the start of the file. */
 type OpenHttpResponse = {
@@ -88,22 +101,47 @@ export class WebSeedReader {
   private hasTimedOut = false
   /** True once the URL is taken for that of the only file of a folder torrent. */
   private isUrlOfFile = false
+  /** Whether the server has the joined files. The first file that it sends tells. */
+  private hasJoinedFiles: boolean | undefined
+  private readonly earlyRequests: EarlyRequests<OpenHttpResponse>
 
   constructor(options: WebSeedReaderOptions) {
     this.options = options
     this.host = new URL(options.url).hostname
+    this.earlyRequests = new EarlyRequests(options, (range, signal) =>
+      this.requestRange(range, range.offsetInFile, signal),
+    )
   }
 
-  /** Downloads a file range into `into`. Rejects with `FileUnavailableError` or `WebSeedServerError`. */
-  async read(
-    { fileIndex, offsetInFile, lengthBytes, offsetInRequestedRange }: FileRange,
-    into: Buffer,
-  ): Promise<void> {
+  /**
+   * Downloads a file range into `into`. `upcoming` returns the ranges that will probably be read next.
+   * Rejects with `FileUnavailableError` or `WebSeedServerError`.
+   */
+  async read(range: FileRange, into: Buffer, upcoming: () => Iterable<FileRange>): Promise<void> {
+    if (!this.hasJoinedFiles || this.openResponse?.fileIndex === range.fileIndex)
+      return await this.readFile(range, into, upcoming)
+    const offsetInFile = joinedOffsetsOf(this.options.contents)[range.fileIndex]! + range.offsetInFile
+    try {
+      await this.readFile({ ...range, fileIndex: JOINED, offsetInFile }, into, upcoming)
+    } catch (error) {
+      if (!(error instanceof FileUnavailableError)) throw error
+      await this.readFile(range, into, upcoming)
+      // The file is there, so a proxy does not pass the requests for the joined files.
+      this.hasJoinedFiles = false
+    }
+  }
+
+  /** Cancels the early requests, because no read follows. */
+  cancelEarlyRequests(): void {
+    this.earlyRequests.cancel()
+  }
+
+  private async readFile(range: FileRange, into: Buffer, upcoming: () => Iterable<FileRange>): Promise<void> {
+    const { fileIndex, offsetInFile, lengthBytes, offsetInRequestedRange } = range
     const end = offsetInFile + lengthBytes
     try {
       for (let from = offsetInFile; from < end; ) {
-        const body =
-          this.reuseOrCloseResponse(fileIndex, from) ?? (await this.requestRange(fileIndex, from, end))
+        const body = this.reuseOrCloseResponse(fileIndex, from) ?? (await this.open(range, from, upcoming))
         if (body.unreadChunk.length === 0 && !(await this.readNextChunk(body))) continue
         const skipped = Math.min(from - body.currentFileOffset, body.unreadChunk.length)
         const length = Math.min(body.unreadChunk.length - skipped, end - from, body.endFileOffset - from)
@@ -127,6 +165,7 @@ export class WebSeedReader {
 
   close(): void {
     this.abortOnClose.abort()
+    this.earlyRequests.cancel()
     this.closeOpenResponse()
   }
 
@@ -154,30 +193,60 @@ export class WebSeedReader {
     return null
   }
 
-  /** Sends an HTTP range request from `from` to at least `minEnd`, extended over following needed pieces. */
-  private async requestRange(fileIndex: number, from: number, minEnd: number): Promise<OpenHttpResponse> {
+  /**
+   * Opens the response for the rest of a range, and requests the next files. A request that fails among
+   * others is repeated alone, and the server gets fewer connections if they were the cause.
+   */
+  private async open(range: FileRange, from: number, upcoming: () => Iterable<FileRange>) {
+    const { earlyRequests, options } = this
+    const { signal } = this.abortOnClose
+    signal.throwIfAborted()
+    const early = earlyRequests.take(range.fileIndex, from)
+    const response = early ?? this.requestRange(range, from)
+    if (this.hasJoinedFiles === false) earlyRequests.update(range.fileIndex, upcoming())
+    const isAmongOthers = early !== undefined || earlyRequests.size > 0
+    this.openResponse = await this.closeIfTimedOut(response).catch(async (error) => {
+      if (!isAmongOthers || (error instanceof FileUnavailableError && !error.mayBeOverload)) throw error
+      earlyRequests.cancel()
+      // Such a wait is too long to try another number. A server with one thread is silent, for example.
+      if (this.hasTimedOut || error.retryAfterSeconds > 0) {
+        options.earlyRequestLimit.count = 0
+        throw error
+      }
+      await sleep(OVERLOAD_PAUSE_MS, null, { signal })
+      const repeated = await this.closeIfTimedOut(this.requestRange(range, from))
+      options.earlyRequestLimit.count >>= 1
+      return repeated
+    })
+    return this.openResponse
+  }
+
+  /** Requests a range from the file offset `from` on, extended over following needed pieces. */
+  private async requestRange(
+    wanted: FileRange,
+    from: number,
+    canceled?: AbortSignal,
+  ): Promise<OpenHttpResponse> {
     const { url, contents, addressPolicy, httpAgents, userAgent } = this.options
-    const size = contents.files[fileIndex]!.lengthBytes
-    const wantedEnd = Math.max(minEnd, this.chooseRangeEndOffset(fileIndex, from))
+    const { fileIndex, offsetInFile, lengthBytes } = wanted
+    const isJoined = fileIndex === JOINED
+    const size = isJoined ? joinedOffsetsOf(contents).at(-1)! : contents.files[fileIndex]!.lengthBytes
+    const wantedEnd = Math.max(offsetInFile + lengthBytes, this.chooseRangeEndOffset(fileIndex, from, size))
     const headers = {
       range: `bytes=${from}-${wantedEnd - 1}`,
       'accept-encoding': 'identity',
       'user-agent': userAgent,
     }
     // Use a new abort signal for each request, because listeners on the reader's own signal would pile up.
-    const signal = AbortSignal.any([this.abortOnClose.signal])
-    const { response } = await this.closeIfTimedOut(
-      openFollowingRedirects(this.isUrlOfFile ? url : webSeedFileUrl(url, contents, fileIndex), {
-        addressPolicy,
-        httpAgents,
-        headers,
-        signal,
-      }),
+    const signal = AbortSignal.any([this.abortOnClose.signal, ...(canceled ? [canceled] : [])])
+    const { response } = await openFollowingRedirects(
+      this.isUrlOfFile || isJoined ? url : webSeedFileUrl(url, contents, fileIndex),
+      { addressPolicy, httpAgents, headers, signal },
     )
+    // Neither URL is a file's usual one, so the server may respond with a directory listing.
     const range =
-      this.isUrlOfFile &&
       response.statusCode === 200 &&
-      response.headers['content-type']?.startsWith('text/html')
+      (isJoined || (this.isUrlOfFile && response.headers['content-type']?.startsWith('text/html')))
         ? new FileUnavailableError('the file is missing, and the URL is a web page')
         : responseRangeOf(response, from, size, this.host)
     if (range instanceof Error) {
@@ -190,15 +259,16 @@ export class WebSeedReader {
         !url.endsWith('/')
       ) {
         this.isUrlOfFile = !this.isUrlOfFile
-        if (this.isUrlOfFile) return await this.requestRange(fileIndex, from, minEnd)
+        if (this.isUrlOfFile) return await this.requestRange(wanted, from)
       }
       throw range
     }
     const isPartialContent = response.statusCode === 206
     if (!isPartialContent && range.endFileOffset === size && wantedEnd - from < size)
       this.options.onRangeHeaderIgnored()
+    this.hasJoinedFiles ??= JOINED_FILES_HEADER in response.headers
     const chunks = response[Symbol.asyncIterator]()
-    this.openResponse = {
+    return {
       fileIndex,
       response,
       chunks,
@@ -207,16 +277,24 @@ export class WebSeedReader {
       unreadChunk: Buffer.alloc(0),
       deliveredBytes: 0,
     }
-    return this.openResponse
   }
 
-  private chooseRangeEndOffset(file: number, from: number): number {
-    const { pieceLengthBytes, files } = this.options.contents
-    const { offsetBytes, lengthBytes } = files[file]!
-    const limit = offsetBytes + Math.min(lengthBytes, from + this.maxRangeLengthBytes)
-    let piece = Math.floor((offsetBytes + from) / pieceLengthBytes) + 1
-    while (piece * pieceLengthBytes < limit && this.options.isPieceNeeded(piece)) piece++
-    return Math.min(lengthBytes, piece * pieceLengthBytes - offsetBytes)
+  private chooseRangeEndOffset(file: number, from: number, size: number): number {
+    const { contents, isPieceNeeded } = this.options
+    const offsetOfPiece = (piece: number): number => {
+      const at = piece * contents.pieceLengthBytes
+      return file === JOINED ? joinedOffsetAt(contents, at) : at - contents.files[file]!.offsetBytes
+    }
+    // Find the first piece that begins after `from`.
+    let [piece, high] = [0, contents.piecesCount]
+    while (piece < high) {
+      const middle = (piece + high) >>> 1
+      if (offsetOfPiece(middle) > from) high = middle
+      else piece = middle + 1
+    }
+    const limit = Math.min(size, from + this.maxRangeLengthBytes)
+    while (offsetOfPiece(piece) < limit && isPieceNeeded(piece)) piece++
+    return Math.min(size, offsetOfPiece(piece))
   }
 
   /** Reads the next chunk of an HTTP response. Resolves to false if it broke off and should be resumed. */
@@ -300,7 +378,11 @@ function responseRangeOf(
     /^bytes[ =](?:(\d+)-(\d+)|\*)\/(\d+|\*)$/i.exec(headers['content-range'] ?? '') ?? []
   if (Number(total) <= from) return fileTooShortError(Number(total), size)
   if (statusCode !== 206)
-    return new FileUnavailableError(`HTTP status ${statusCode}`, statusCode === 416 ? from : 0)
+    return new FileUnavailableError(
+      `HTTP status ${statusCode}`,
+      statusCode === 416 ? from : 0,
+      !FILE_MISSING_STATUSES.includes(statusCode),
+    )
   if (Number(first) <= from && from <= Number(last))
     return { currentFileOffset: Number(first), endFileOffset: Number(last) + 1 }
   return new FileUnavailableError('the response does not contain the requested range')

@@ -14,7 +14,7 @@ import {
   type PeerMessages,
 } from '@skep/wire/bittorrent/peer-wire.ts'
 import type { PeerTransport, TransportListener } from '../../network/transport/transport.ts'
-import { FileLayout } from '../../storage/fs/layout.ts'
+import { FileLayout, type FileRange } from '../../storage/fs/layout.ts'
 import { BLOCK_BYTES } from '../../torrent/state/partial-piece.ts'
 import type { WebSeedFileFailures } from './failures.ts'
 import {
@@ -173,20 +173,18 @@ export class WebSeed implements PeerTransport {
       if (fetched) this.deliverToTorrent(this.pieceMessageBuffer.subarray(0, BLOCK_HEAD_BYTES + length))
       else this.deliverShortMessage(MESSAGE.reject, piece, begin, length)
     }
+    this.reader.cancelEarlyRequests()
     this.isFetching = false
   }
 
   /** Downloads a block over HTTP into `pieceMessageBuffer`. Resolves to false if that fails. */
   private async tryFetchBlock(piece: number, begin: number, length: number): Promise<boolean> {
-    const { contents } = this.options
     encodeBlockHead(this.pieceMessageBuffer, 0, piece, begin, length)
     const block = this.pieceMessageBuffer.subarray(BLOCK_HEAD_BYTES).fill(0)
-    for (const range of new FileLayout(contents).splitRangeByFile(
-      piece * contents.pieceLengthBytes + begin,
-      length,
-    ))
+    const ranges = this.rangesOf(piece, begin, length)
+    for (const [i, range] of ranges.entries())
       try {
-        await this.reader.read(range, block)
+        await this.reader.read(range, block, () => this.rangesAfter(ranges, i))
         this.fileFailures.recordDeliveredBytes(range.fileIndex, range.offsetInFile + range.lengthBytes)
       } catch (error) {
         if (!this.isClosed)
@@ -195,6 +193,18 @@ export class WebSeed implements PeerTransport {
       }
     this.receivedBlockBytes += length
     return true
+  }
+
+  private rangesOf(piece: number, begin: number, length: number): FileRange[] {
+    const { contents } = this.options
+    return new FileLayout(contents).splitRangeByFile(piece * contents.pieceLengthBytes + begin, length)
+  }
+
+  /** Yields the ranges of the current block that follow number `current`, and those of the queued blocks. */
+  private *rangesAfter(ranges: readonly FileRange[], current: number): Iterable<FileRange> {
+    for (let i = current + 1; i < ranges.length; i++) yield ranges[i]!
+    for (const { piece, begin, length, isCanceled } of this.queuedBlockRequests)
+      if (!isCanceled && this.fileFailures.isPieceAvailable(piece)) yield* this.rangesOf(piece, begin, length)
   }
 
   private handleFetchError(file: number, error: FileUnavailableError | WebSeedServerError): void {

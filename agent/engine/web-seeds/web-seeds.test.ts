@@ -17,19 +17,19 @@ import { SharedDiskResources } from '../../storage/io/disk.ts'
 import { hash } from '../../storage/io/hashing/hash.ts'
 import { openPeerManager } from '../peer-manager.ts'
 import type { TorrentRun } from '../torrent-loop.ts'
+import { JOINED_FILES_HEADER } from './urls.ts'
 
 const PIECE_BYTES = 64 * 1024
 const TEST_FILE_PATHS = [['one & only'], ['sub', 'zwölf.bin'], ['last']]
 const TEST_FILE_CONTENTS = [400_000, 100, 1_200_000].map((length, i) => new Random(i).bytes(length))
 const TORRENT_BYTES = Buffer.concat(TEST_FILE_CONTENTS)
 
-function buildTestTorrent(fileCount = TEST_FILE_PATHS.length): Contents {
-  const fileContents = TEST_FILE_CONTENTS.slice(0, fileCount)
+function buildTestTorrent(fileContents = TEST_FILE_CONTENTS, paths = TEST_FILE_PATHS): Contents {
   const bytes = Buffer.concat(fileContents)
   const pieces: Uint8Array[] = []
   for (let at = 0; at < bytes.length; at += PIECE_BYTES)
     pieces.push(hash('sha1', bytes.subarray(at, at + PIECE_BYTES)))
-  const files = fileContents.map(({ length }, i) => ({ length, path: TEST_FILE_PATHS[i]! }))
+  const files = fileContents.map(({ length }, i) => ({ length, path: paths[i]! }))
   const read = readContents(
     encode({ files, name: 'album', 'piece length': PIECE_BYTES, pieces: Buffer.concat(pieces) }),
     hash,
@@ -285,7 +285,13 @@ for (const [form, suffix] of [
 ])
   test(`downloads a folder with one file from a URL that names ${form}`, async (t) => {
     const urls = [(await startHttpServer(t, '127.0.0.1', serveWithRanges)) + suffix]
-    const { complete, folder } = await startDownload(t, urls, urls, null, buildTestTorrent(1))
+    const { complete, folder } = await startDownload(
+      t,
+      urls,
+      urls,
+      null,
+      buildTestTorrent(TEST_FILE_CONTENTS.slice(0, 1)),
+    )
     await complete
     assert.ok((await readFile(join(folder, 'album/one & only'))).equals(TEST_FILE_CONTENTS[0]!))
   })
@@ -294,7 +300,57 @@ test('does not take a directory listing for the missing only file of a folder', 
   const url = await startHttpServer(t, '127.0.0.1', (request, response) =>
     response.writeHead(request.url === '/pub' ? 200 : 404, { 'content-type': 'text/html' }).end('<html>'),
   )
-  const { run } = await startDownload(t, [url], [url], null, buildTestTorrent(1))
+  const { run } = await startDownload(t, [url], [url], null, buildTestTorrent(TEST_FILE_CONTENTS.slice(0, 1)))
   await waitForState(run, () => run.webSeeds!.statusRows[0]!.failedFilesCount > 0)
   assert.match(run.webSeeds!.statusRows[0]!.failedFiles[0]!.problem, /the file is missing/)
+})
+
+const SMALL_FILES = Array.from({ length: 100 }, (_, i) => new Random(i).bytes(3000))
+
+/**
+ * Downloads `SMALL_FILES` from a server that responds late, unless `intercept` has. Returns
+ * the number of open requests at the arrival of each.
+ */
+async function downloadSmallFiles(
+  t: TestContext,
+  intercept: (response: ServerResponse, openCount: number) => unknown = () => {},
+): Promise<number[]> {
+  const openCounts: number[] = []
+  let openCount = 0
+  const url = await startHttpServer(t, '127.0.0.1', ({ url }, response) => {
+    openCounts.push(++openCount)
+    intercept(response, openCount)
+    if (response.writableEnded || response.destroyed) openCount--
+    else setTimeout(() => openCount-- && response.end(SMALL_FILES[Number(url!.split('/').pop())]), 5)
+  })
+  const urls = [`${url}/`]
+  const torrent = buildTestTorrent(
+    SMALL_FILES,
+    SMALL_FILES.map((_, i) => [String(i)]),
+  )
+  await (await startDownload(t, urls, urls, null, torrent)).complete
+  return openCounts
+}
+
+test('requests each small file once, over up to six connections', async (t) => {
+  const openCounts = await downloadSmallFiles(t)
+  assert.equal(openCounts.length, SMALL_FILES.length)
+  assert.ok([2, 3, 4, 5, 6].includes(Math.max(...openCounts)), openCounts.join())
+})
+
+for (const [rejection, reject] of Object.entries<(response: ServerResponse) => unknown>({
+  '429': (response) => response.writeHead(429).end(),
+  '403': (response) => response.writeHead(403).end(),
+  'a reset': (response) => response.destroy(),
+}))
+  test(`uses fewer connections if the server rejects a second one with ${rejection}`, async (t) => {
+    const openCounts = await downloadSmallFiles(t, (response, openCount) => openCount > 1 && reject(response))
+    assert.equal(Math.max(...openCounts.slice(-20)), 1)
+  })
+
+test('requests single files if a proxy does not pass the request for the joined files', async (t) => {
+  const openCounts = await downloadSmallFiles(t, (response) =>
+    response.req.url!.endsWith('/') ? response.end('<html>') : response.setHeader(JOINED_FILES_HEADER, '1'),
+  )
+  assert.equal(openCounts.length, SMALL_FILES.length + 1)
 })

@@ -12,6 +12,7 @@ import type { PeerTransport } from '../../network/transport/transport.ts'
 import type { PeerRateLimiters } from '../../peer/peer-connection.ts'
 import type { PeerNumber, TorrentEvent } from '../../torrent/state/events.ts'
 import type { Torrent } from '../../torrent/state/torrent.ts'
+import { type EarlyRequestLimit, MAX_EARLY_REQUESTS } from './early-requests.ts'
 import { WEB_SEED_BACKOFF, WebSeedFileFailures } from './failures.ts'
 import { hostOfUrl, WebSeed } from './web-seed.ts'
 
@@ -35,6 +36,7 @@ export type TorrentForWebSeeds = {
 type WebSeedState = {
   readonly url: string
   readonly fileFailures: WebSeedFileFailures
+  readonly earlyRequestLimit: EarlyRequestLimit
   session: WebSeed | null
   /** The number by which the torrent identifies this web seed's latest connection. */
   peerNumber: PeerNumber
@@ -87,6 +89,7 @@ export class WebSeeds {
       const slot: WebSeedState = {
         url,
         fileFailures,
+        earlyRequestLimit: { count: MAX_EARLY_REQUESTS },
         session: null,
         peerNumber: 0,
         ignoresRange: false,
@@ -145,6 +148,7 @@ export class WebSeeds {
       ...this.options,
       url,
       httpAgents: this.httpAgents,
+      earlyRequestLimit: slot.earlyRequestLimit,
       downloadLimiter: torrentRun.createRateLimitersFor(address).down,
       isPieceNeeded: (piece: number) =>
         torrentRun.torrent.picker.isWantedAndMissing(piece) && fileFailures.isPieceAvailable(piece),
