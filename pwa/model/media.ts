@@ -2,6 +2,7 @@
 
 import type { FileRow } from '@skep/wire/agent/control.ts'
 import { mediaTypeOf } from '@skep/wire/agent/media-types.ts'
+import { matchSubtitles } from '@skep/wire/agent/subtitles.ts'
 import { buildFileTree, visibleNodes } from './file-tree.ts'
 
 /** Matches samples, bonus material and subtitle folders, by the names that releases give them. */
@@ -82,23 +83,14 @@ export function toPlaylist(title: string, url: string): string {
   return `#EXTM3U\n#EXTINF:-1,${title.replace(/\p{Cc}/gu, ' ')}\n${url}\n`
 }
 
-/** Returns the subtitles that are named after a video, or else those that are named after no other file. */
+/** Returns the subtitles of a video that the player can show. */
 export function subtitlesOf(video: FileRow, files: readonly FileRow[]): FileRow[] {
   const all = files.filter(
     ({ path, sizeBytes, isUnavailable }) =>
       !isUnavailable && SUBTITLE_PATH.test(path) && sizeBytes <= MAX_SUBTITLE_BYTES,
   )
-  const own = all.filter(isNamedAfter(video))
-  if (own.length > 0) return own
-  const taken = new Set(files.filter(mediaKindOf).flatMap((other) => all.filter(isNamedAfter(other))))
-  return all.filter((file) => !taken.has(file))
-}
-
-/** For `Show/E1.mkv`, it accepts `Show/E1.en.srt`, `Show/Subs/E1.srt` and `Show/Subs/E1/English.srt`. */
-function isNamedAfter(video: FileRow): (subtitle: FileRow) => boolean {
-  const [, folder, name] = /^(.*\/|)(.*)\./s.exec(video.path)!
-  return ({ path }) =>
-    path.startsWith(folder!) && ['.', '/'].some((end) => `/${path}`.includes(`/${name}${end}`))
+  const paths = files.map(({ path }) => path)
+  return matchSubtitles(all, paths)(video.path)
 }
 
 /**

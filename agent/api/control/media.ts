@@ -10,6 +10,7 @@ import { CommandError } from '../../session/state/command-error.ts'
 import type { ControlledAgent, MediaFile } from '../../session/state/controlled-agent.ts'
 import type { AccessControl } from '../auth/access.ts'
 import { type Principal, slotOwnerOf } from '../auth/devices.ts'
+import { escapeName, selectsFile, sendDirectory } from './directory.ts'
 
 const ATTACHMENT_CONTENT_TYPE = 'application/octet-stream'
 /** Content Security Policy for attachments: no scripts and no subresources. */
@@ -21,7 +22,7 @@ const ATTACHMENT_CSP = "sandbox; default-src 'none'"
 const INLINE_MEDIA_CSP = "sandbox allow-same-origin; default-src 'none'; img-src 'self'; media-src 'self'"
 /** Maximum number of concurrent file streams. A player opens two or three. */
 const MAX_CONCURRENT_STREAMS = 32
-const MEDIA_PATH_PATTERN = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/[^/]*$/
+const MEDIA_PATH_PATTERN = /^\/media\/([0-9a-f]{40})\/(\d{1,9})\/(\d{1,16})\/([\w-]{43})\/([^/?]*)(\?[^/]*)?$/
 
 export class MediaServer {
   private readonly agent: ControlledAgent
@@ -51,9 +52,8 @@ export class MediaServer {
       principal,
       this.now(),
     )
-    const name = encodeURIComponent(found.name.toWellFormed())
     return {
-      path: `/media/${infoHash}/${fileIndex}/${expiresAt}/${signature}/${name}`,
+      path: `/media/${infoHash}/${fileIndex}/${expiresAt}/${signature}/${escapeName(found.name)}`,
       type: mediaTypeOf(found.name) ?? ATTACHMENT_CONTENT_TYPE,
       expiresAt,
     }
@@ -70,7 +70,8 @@ export class MediaServer {
   ): Promise<boolean> {
     const path = request.url ?? ''
     if (!path.startsWith('/media/')) return false
-    const [, infoHash = '', file = '', expiresAt = '', signature = ''] = MEDIA_PATH_PATTERN.exec(path) ?? []
+    const [, infoHash = '', file = '', expiresAt = '', signature = '', name = '', query] =
+      MEDIA_PATH_PATTERN.exec(path) ?? []
     const fileRef = { infoHash, fileIndex: Number(file) }
     const principal = this.accessControl.verifyMediaSignature(
       fileRef,
@@ -92,8 +93,10 @@ export class MediaServer {
     if (response.destroyed) return true
     if (found instanceof CommandError) return sendError(response, 409, found.message)
     if (found === null) return sendError(response, 404, 'the torrent was removed')
+    if (name === '') return sendDirectory(response, [found.name])
+    if (!selectsFile(name, found.name)) return sendError(response, 404, 'this URL is signed for another file')
     // Browsers ignore the `download` attribute of a cross-origin link, so the URL asks for an attachment.
-    const range = writeFileHead(response, found, path.endsWith('?download'))
+    const range = writeFileHead(response, found, query === '?download')
     if (range === null) return true
     if (!this.streamSlots.tryAcquire(response, slotOwnerOf(principal))) response.destroy()
     else
@@ -136,11 +139,13 @@ export async function sendBody(response: ServerResponse, chunks: AsyncIterable<U
 /**
  * Writes the status and headers for an untrusted file, and returns the range to send. Returns null if that
  * has ended the response. It applies conditional requests to the validators that the response already has.
+ * `fixedRange` replaces the range of the request.
  */
 export function writeFileHead(
   response: ServerResponse,
   { name, sizeBytes }: Omit<MediaFile, 'read'>,
   isAttachment: boolean,
+  fixedRange?: ByteRange,
 ): ByteRange | null {
   const { range: wanted, 'if-range': ifRange, 'if-match': ifMatch = '*' } = response.req.headers
   const [etag, date] = [response.getHeader('etag'), response.getHeader('last-modified')]
@@ -149,7 +154,8 @@ export function writeFileHead(
     sendError(response, 412, 'the file has changed; download it again')
     return null
   }
-  const range = parseRange([undefined, etag, date].includes(ifRange) ? wanted : undefined, sizeBytes)
+  const range =
+    fixedRange ?? parseRange([undefined, etag, date].includes(ifRange) ? wanted : undefined, sizeBytes)
   const type = isAttachment ? null : mediaTypeOf(name)
   response
     .setHeader('accept-ranges', 'bytes')
@@ -192,7 +198,7 @@ type ByteRange = { readonly from: number; readonly to: number; readonly isPartia
  * Parses a `Range` header into [from, to). Returns null if the range is unsatisfiable. A missing, invalid or
  * multi-range header selects the whole file.
  */
-function parseRange(header: string | undefined, sizeBytes: number): ByteRange | null {
+export function parseRange(header: string | undefined, sizeBytes: number): ByteRange | null {
   const fullRange = { from: 0, to: sizeBytes, isPartialContent: false }
   const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
   if (first === '' && last === '') return fullRange

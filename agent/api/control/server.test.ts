@@ -279,6 +279,15 @@ test('serves byte ranges for a signed media URL until it expires', async (t) => 
   assert.equal((await httpGet(port, path)).code, 403)
 })
 
+test('the directory of a media URL lists only its file, and needs the signature', async (t) => {
+  const { port } = await startControlServer(t)
+  const [, directory, name] = /^(.*\/)(.*)$/.exec((await requestMediaUrl(port, 0)).path)!
+  for (const query of ['', '?download'])
+    assert.deepEqual((await httpGet(port, directory + query)).text.match(/(?<=href=")[^"]*/g), [name])
+  assert.equal((await httpGet(port, `${directory}${name}.srt`)).code, 404)
+  assert.equal((await httpGet(port, directory!.replace(`${INFO_HASH}/0`, `${INFO_HASH}/1`))).code, 403)
+})
+
 test('serves HTML and SVG as sandboxed attachments', async (t) => {
   const { port } = await startControlServer(t)
   for (const file of [1, 2]) {

@@ -1,8 +1,9 @@
 // The files that a short link offers, with their dates and as a ZIP. All visitors of a torrent share these
 // lists, so the memory of a visitor does not grow with the number of files.
 
-import { sep } from 'node:path'
+import { posix, sep } from 'node:path'
 import { TaskQueues } from '@skep/runtime/concurrency.ts'
+import { isPlayable, matchSubtitles, withoutExtension } from '@skep/wire/agent/subtitles.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { nonPadFileIndexes } from '../../session/state/priorities.ts'
 import type { TorrentRecord } from '../../session/state/record.ts'
@@ -32,6 +33,11 @@ export type Listing = {
 
 type StoredFile = ZipEntry & { readonly number: number }
 
+const SUBTITLE_PATH = /\.(srt|vtt|ass|ssa|smi|sub|idx|sup)$/i
+/** Kodi opens each subtitle before it plays the video. */
+const MAX_SUBTITLES_PER_VIDEO = 100
+
+const subtitleMatchers = new WeakMap<Listing, (videoPath: string) => SharedFile[]>()
 const numbersByPath = new WeakMap<Listing, Map<string, number>>()
 const listings = new WeakMap<Contents, Listing>()
 const zips = new WeakMap<TorrentHandle, Zip<StoredFile>>()
@@ -66,6 +72,31 @@ export function numberAtSeedPath(listing: Listing, escapedPath: string): number 
     () => new Map(files.map((file) => [pathOf(file), file.number])),
   )
   return numbers.get(decodeURIComponent(escapedPath)) ?? -1
+}
+
+/**
+ * Returns the files in the directory of a file's URL by their names: the file, and its subtitles. A player
+ * takes only subtitles whose names begin with the video's, so `Subs/English.srt` becomes `Film.English.srt`.
+ */
+export function directoryOf(listing: Listing, file: SharedFile): Map<string, SharedFile> {
+  const ownName = posix.basename(file.path).toWellFormed()
+  const directory = new Map([[ownName, file]])
+  if (!isPlayable(ownName)) return directory
+  const subtitlesOf = subtitleMatchers.getOrInsertComputed(listing, () =>
+    matchSubtitles(
+      listing.files.filter(({ path }) => SUBTITLE_PATH.test(path)),
+      listing.contents.files.map(({ path }) => path.join('/')),
+    ),
+  )
+  const prefix = `${withoutExtension(ownName)}.`
+  for (const subtitle of subtitlesOf(file.path).slice(0, MAX_SUBTITLES_PER_VIDEO)) {
+    const name = posix.basename(subtitle.path).toWellFormed()
+    const rest = name.startsWith(prefix) ? name.slice(prefix.length) : name
+    let unique = prefix + rest
+    for (let count = 2; directory.has(unique); count++) unique = `${prefix}${count}.${rest}`
+    directory.set(unique, subtitle)
+  }
+  return directory
 }
 
 /** True if a file is missing or has changed, or shares a piece with such a file. */

@@ -1,7 +1,9 @@
 // The download page of a short link. It has no scripts, and loads only the share's own files.
 
+import { posix } from 'node:path'
 import { mediaTypeOf } from '@skep/wire/agent/media-types.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
+import { escapeHtml, escapeName } from '../control/directory.ts'
 import type { SharedFile } from './files.ts'
 
 const FILES_PER_PAGE = 200
@@ -70,8 +72,7 @@ type Share = {
 export function renderPage(share: Share, from: number): string {
   const { base, name, files, sizeBytes, magnet, isUnavailable } = share
   const next = from + FILES_PER_PAGE
-  const urlOf = (item: number | string, path: string) =>
-    `${base}/${item}/${encodeURIComponent(path.split('/').pop()!.toWellFormed())}`
+  const urlOf = (item: number | string, path: string) => `${base}/${item}/${escapeName(posix.basename(path))}`
   const shown = files.slice(from, next)
   const previews = choosePreviews(shown)
   const items = shown.map((file) => {
@@ -121,8 +122,4 @@ function choosePreviews(files: readonly SharedFile[]): Set<SharedFile> {
     chosen.add(file)
   }
   return chosen
-}
-
-function escapeHtml(text: string): string {
-  return text.replaceAll('&', '&amp;').replace(/[<>"]/g, (character) => `&#${character.charCodeAt(0)};`)
 }

@@ -31,12 +31,18 @@ export class ReadAhead {
     const from = offsetBytes + at
     if (lengthBytes > MAX_BUFFERED_FILE_BYTES) return await this.readTorrent(into, from)
     this.buffer ??= Buffer.alloc(BUFFER_BYTES)
-    if (from < this.from || from >= this.to) {
+    if (!this.has(file, at)) {
       const count = await this.readTorrent(this.buffer.subarray(0, this.endOfRun(file, from) - from), from)
       this.from = from
       this.to = from + count
     }
     return this.buffer.copy(into, 0, from - this.from, this.to - this.from)
+  }
+
+  /** True if the byte at offset `at` of a file is in the buffer. */
+  has(file: number, at: number): boolean {
+    const from = this.files[file]!.offsetBytes + at
+    return from >= this.from && from < this.to
   }
 
   /** Returns the end offset of the consecutive small files that begin with `first` and fit the buffer. */

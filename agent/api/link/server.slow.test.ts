@@ -19,6 +19,8 @@ import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { test } from 'node:test'
+import { freePort } from '@skep/testing/harness/ports.ts'
+import { runSkep } from '@skep/testing/harness/skep.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { sortByReach } from '../../handlers/link.ts'
 import { TorrentHandle } from '../../session/torrent-handle.ts'
@@ -95,6 +97,93 @@ test('the download page and the ZIP leave out skipped files', async (t) => {
   for (const item of ['', '/zip'])
     assert.match(await (await fetch(url + item)).text(), /^(?!.*a\.jpg).*b\.svg/s)
 })
+
+test("the directory of a film lists the film's shared subtitles, and has nothing else", async (t) => {
+  const film = '<a> "&#?%+é'
+  const paths = [
+    `${film}.mkv`,
+    `${film}.en.srt`,
+    `${film}.nfo`,
+    `${film}.skipped.srt`,
+    `Subs/${film}/de.ass`,
+    `Subs/${film}/en.srt`,
+    'other.mkv',
+    'other.srt',
+  ]
+  const files = Object.fromEntries(paths.map((path) => [path, Buffer.from(path)]))
+  const { url, client, infoHash: torrent, link } = await share(t, {}, files)
+  const rows = (await client.request({ command: 'show', torrent, parts: ['files'] })).files!
+  const numberOf = (name: string) => rows.find(({ path }) => path === name)!.file
+  await client.request({
+    command: 'prioritize',
+    torrent,
+    files: [{ file: numberOf(paths[3]!), priority: 'skip' }],
+  })
+  const directory = `${url}/${numberOf(paths[0]!)}/`
+  const html = await (await fetch(`${directory}?view`)).text()
+  const found: Record<string, string> = {}
+  for (const [, href, label] of html.matchAll(/<a href="([^"]*)">([^<>"]*)<\/a>/g)) {
+    const name = label!.replace(/&#(\d+);/g, (_, code) => String.fromCharCode(code)).replace('&amp;', '&')
+    assert.equal(decodeURIComponent(href!), name)
+    found[name.replace(film, '')] = await (await fetch(new URL(href!, directory))).text()
+  }
+  assert.deepEqual(found, {
+    '.mkv': paths[0],
+    '.en.srt': paths[1],
+    '.de.ass': paths[4],
+    '.2.en.srt': paths[5],
+  })
+  for (const name of [paths[2]!, paths[3]!, 'other.srt', `${film}.edl`, '../other.srt'].map(
+    encodeURIComponent,
+  ))
+    assert.equal((await fetch(directory + name)).status, 404, name)
+  assert.equal((await fetch(`${directory}%`)).status, 404)
+  assert.equal((await fetch(`${url}/${numberOf(paths[3]!)}/`)).status, 404)
+  await link(false)
+  assert.equal((await fetch(directory)).status, 404)
+})
+
+test('a proxy may keep or remove the path of --link-url', async (t) => {
+  const { url, listenPort } = await share(t, { linkUrl: 'https://example.org/a/für/' })
+  const statusAt = async (prefix: string) =>
+    (await fetch(`http://127.0.0.1:${listenPort}${prefix}/${url.slice(-22)}/1/a.jpg`, { method: 'HEAD' }))
+      .status
+  for (const prefix of ['', '/', '/a/für']) assert.equal(await statusAt(prefix), 200, prefix)
+  for (const prefix of ['/a', '/b/für', '/a/fürs']) assert.equal(await statusAt(prefix), 404, prefix)
+})
+
+test('a range of the joined files ends before a skipped file', async (t) => {
+  const files = { a: randomBytes(100_000), b: randomBytes(9), c: randomBytes(9), d: randomBytes(9) }
+  const { url, client, infoHash: torrent, link } = await share(t, {}, files)
+  const all = Buffer.concat(Object.values(files))
+  await client.request({ command: 'prioritize', torrent, files: [{ file: 2, priority: 'skip' }] })
+  const get = async (range: string, headers = {}) => {
+    const response = await fetch(`${url}/seed/`, { headers: { range, ...headers } })
+    return response.ok ? (await response.bytes()).toHex() : response.status
+  }
+  assert.deepEqual(await get('bytes=0-', { 'if-range': '"other"' }), all.toString('hex', 0, 100_009))
+  assert.deepEqual(await get('bytes=99999-100001'), all.toString('hex', 99_999, 100_002))
+  for (const range of ['bytes=100009-', 'bytes=-10']) assert.equal(await get(range), 409, range)
+  for (const range of ['', 'bytes=0-1,3-', 'bytes=100027-']) assert.equal(await get(range), 404, range)
+  assert.deepEqual((await link()).finished, [])
+  assert.deepEqual(await get('bytes=-9'), files.d.toHex())
+  await until('the recipient has finished', 30_000, async () => (await link()).finished[0])
+})
+
+for (const format of ['v1', 'v2', 'hybrid'] as const)
+  test(`skep download gets the files of a ${format} torrent from a link with two requests`, async (t) => {
+    const sizes = Array.from(
+      { length: 60 },
+      (_, i) => (i === 30 ? 300_000 : (i * 1234 + 1) % 7405) * (i % 9 === 8 ? 0 : 1),
+    )
+    const files = Object.fromEntries(sizes.map((size, i) => [String(i).padStart(2, '0'), randomBytes(size)]))
+    const { url, base } = await share(t, { linkPort: await freePort() }, files, format)
+    const downloads = t.mock.method(Visit.prototype, 'download')
+    await runSkep(['download', url, '-o', join(base, 'copy'), '--timeout=1m'])
+    for (const [name, bytes] of Object.entries(files))
+      assert.ok(readFileSync(join(base, 'copy/album', name)).equals(bytes), name)
+    assert.equal(downloads.mock.callCount(), 2)
+  })
 
 for (const item of ['0', 'zip'])
   for (const change of ['edited', 'edited with the same mtime', 'replaced'])

@@ -5,14 +5,18 @@
 //   /SECRET/zip/NAME         all files
 //   /SECRET/dates            the mtime of each file by its number, in JSON as Unix time in milliseconds
 //   /SECRET/NUMBER/NAME      one file; a picture or video is inline with `?view` or `?preview`
+//   /SECRET/NUMBER/          a list of that file and its subtitles, which are also in this directory
 //   /SECRET/torrent          the .torrent file, without trackers
 //   /SECRET/seed/NAME/PATH   one file, for a client that uses the link as a web seed (BEP 19)
+//   /SECRET/seed/            a range of the joined files (see engine/web-seeds/urls.ts)
 //
 // A URL only selects one of the torrent's files, and the bytes come from the torrent, so no path reaches the
-// file system. Each connection carries one request.
+// file system. Each connection carries one request. A proxy may keep or remove the path of --link-url.
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import { isIPv4 } from 'node:net'
+import { posix } from 'node:path'
+import { unescape as unescapeName } from 'node:querystring'
 import { type Duplex, Readable } from 'node:stream'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
 import { magnetLink } from '@skep/wire/bittorrent/magnet.ts'
@@ -20,6 +24,7 @@ import { addressText, clientAddressOf, parseAddress } from '@skep/wire/net/clien
 import { parseNetworks } from '@skep/wire/net/network.ts'
 import { NetworkSet } from '@skep/wire/net/network-set.ts'
 import { shareableUrl } from '@skep/wire/tracker/announce-url.ts'
+import { JOINED_FILES_HEADER, joinedOffsetsOf } from '../../engine/web-seeds/urls.ts'
 import {
   configuredLinkBaseOf,
   findLinkedTorrent,
@@ -32,14 +37,27 @@ import { isCreatedHere } from '../../session/state/record.ts'
 import { streamableFileOf } from '../../session/stream-reader.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { chunksOf, type ReadAt, TorrentReader } from '../../session/torrent-reader.ts'
-import { sendError, writeFileHead } from '../control/media.ts'
-import { isUnavailable, type Listing, listingOf, numberAtSeedPath, statSharedFiles, zipOf } from './files.ts'
+import { selectsFile, sendDirectory } from '../control/directory.ts'
+import { parseRange, sendError, writeFileHead } from '../control/media.ts'
+import {
+  directoryOf,
+  isUnavailable,
+  type Listing,
+  listingOf,
+  numberAtSeedPath,
+  type SharedFile,
+  statSharedFiles,
+  zipOf,
+} from './files.ts'
+import { openJoinedRange } from './joined.ts'
 import { FILES_UNAVAILABLE, PAGE_HEADERS, renderPage, SMALL_PREVIEW_BYTES } from './page.ts'
 import { ReadAhead } from './read-ahead.ts'
 import { Visit, Visits } from './visits.ts'
 
-const LINK_PATH = /^\/([\w-]{22})(?:\/(zip|dates|torrent|\d+)(?:\/[^/?]*)?|\/seed\/([^?]+))?\/?(?:\?(.*))?$/
+const LINK_PATH =
+  /^\/+([\w-]{22})(?:\/(zip|dates|torrent|\d+)(?:\/([^/?]*))?|\/seed\/([^?]*))?\/?(?:\?(.*))?$/
 const LINK_ENDED = 'This link is wrong or has ended. Ask for a new one.'
+const NO_SUCH_FILE = 'The share has no such file.'
 const TOO_MANY = 'Too many downloads are running. Try again when one has ended.'
 const FILE_UNAVAILABLE =
   'This file, or one beside it, is missing or has changed. Ask the sender to share the files again.'
@@ -65,7 +83,7 @@ export class LinkServer {
 
   private async respond(response: ServerResponse, sender: string, admit: () => void): Promise<unknown> {
     const { session, visits } = this
-    const [, secret = '', item, seedPath, query] = LINK_PATH.exec(response.req.url ?? '') ?? []
+    const [, secret = '', item, name, seedPath, query] = LINK_PATH.exec(this.pathOf(response.req)) ?? []
     const torrent = findLinkedTorrent(session, secret)
     response
       .setHeader('connection', 'close')
@@ -82,18 +100,35 @@ export class LinkServer {
     try {
       const [listing, parameters] = [await listingOf(torrent), new URLSearchParams(query)]
       if (!visit.isLinkValid()) return sendError(response, 404, LINK_ENDED)
-      if (seedPath !== undefined)
+      if (seedPath === '') return await sendJoinedRange(visit, listing)
+      if (seedPath !== undefined) {
+        if (listing.contents.folder) response.setHeader(JOINED_FILES_HEADER, '1')
         return await sendFile(visit, listing, numberAtSeedPath(listing, seedPath), parameters, visits)
+      }
       if (item === undefined) return sendPage(visit, listing, Number(parameters.get('from')) >>> 0)
       if (item === 'zip') return await sendZip(visit, listing)
       if (item === 'dates') return await sendDates(visit, listing)
       if (item === 'torrent') return await sendTorrentFile(visit, listing)
-      return await sendFile(visit, listing, Number(item), parameters, visits)
+      const file = listing.files.find(({ number }) => number === Number(item))
+      if (file === undefined) return sendError(response, 404, NO_SUCH_FILE)
+      if (name === '') return sendFileDirectory(visit, listing, file)
+      const named =
+        name === undefined || selectsFile(name, posix.basename(file.path))
+          ? file
+          : directoryOf(listing, file).get(unescapeName(name))
+      return await sendFile(visit, listing, named?.number ?? -1, parameters, visits)
     } catch {
       return response.headersSent
         ? visit.close()
         : sendError(response, 409, 'The sender cannot read this file.')
     }
+  }
+
+  /** Returns a request's path and query, without the path of --link-url. */
+  private pathOf({ url = '' }: IncomingMessage): string {
+    const { linkUrl } = this.session.settingsStore.settings
+    const prefix = linkUrl === null ? '' : new URL(linkUrl).pathname.replace(/\/+$/, '')
+    return url.startsWith(`${prefix}/`) ? url.slice(prefix.length) : url
   }
 
   /** Returns the address that trusted proxies report. Without a usable report, it is the sender's. */
@@ -121,7 +156,7 @@ async function sendFile(
 ) {
   const { torrent, address, response, signal } = visit
   const shared = listing.files.find((file) => file.number === number)
-  if (shared === undefined) return void sendError(response, 404, 'The share has no such file.')
+  if (shared === undefined) return void sendError(response, 404, NO_SUCH_FILE)
   if (isUnavailable(torrent, listing, number)) return void sendError(response, 409, FILE_UNAVAILABLE)
   const file = streamableFileOf(torrent, listing.contents, number, listing.indexes)!
   const [stored] = await statSharedFiles(torrent, listing, [shared])
@@ -142,6 +177,26 @@ async function sendFile(
     [shared.offset + range.from, shared.offset + to],
     listing.sizeBytes,
   )
+}
+
+function sendFileDirectory({ torrent, response }: Visit, listing: Listing, file: SharedFile): void {
+  const available = [...directoryOf(listing, file)].flatMap(([name, { number }]) =>
+    isUnavailable(torrent, listing, number) ? [] : name,
+  )
+  sendDirectory(response, available)
+}
+
+async function sendJoinedRange(visit: Visit, listing: Listing): Promise<void> {
+  const { torrent, address, response, signal } = visit
+  const sizeBytes = joinedOffsetsOf(listing.contents).at(-1)!
+  const wanted = parseRange(response.req.headers.range, sizeBytes)
+  if (!wanted?.isPartialContent) return void sendError(response, 404, NO_SUCH_FILE)
+  const range = openJoinedRange(torrent, listing, wanted.from, wanted.to)
+  if (range === null) return void sendError(response, 409, FILE_UNAVAILABLE)
+  if (writeFileHead(response, { name: listing.contents.name, sizeBytes }, true, range) === null) return
+  const { from, sharedFrom } = range
+  const to = await visit.download(range.read(signal), range, sizeBytes)
+  torrent.swarm.recipients!.addRange(address, [sharedFrom, sharedFrom + to - from], listing.sizeBytes)
 }
 
 async function sendZip(visit: Visit, listing: Listing): Promise<void> {

@@ -61,7 +61,10 @@ export async function checkProxiedLink(
   const args = ['agent', '--bind-interface=vpn', '--dht=off', '--qbittorrent-api=on', ...flags!.split(' ')]
   const agent = startProgram([...nas.enter, ...skepCommand(args)], { ...options, log: join(home, 'log') })
   const tls = `listen 443 ssl; ssl_certificate ${home}/cert; ssl_certificate_key ${home}/key;`
-  const nginx = await startNginx(home, tls + location, nas.enter)
+  // On port 8443, nginx keeps the path of the link.
+  const keepsPath = location!.replace(':6880/;', ':6880;')
+  const servers = `${tls}${location} } server { ${tls.replace('443', '8443')}${keepsPath}`
+  const nginx = await startNginx(home, servers, nas.enter)
   t.after(() => Promise.all([agent.stop(), nginx.stop()]))
   await agent.until('the agent responds', TIMEOUT_MS, () => control('list').catch(() => undefined))
   await control('publish', 'downloads/photos')
@@ -70,7 +73,7 @@ export async function checkProxiedLink(
   t.diagnostic(printed.trim().replace('\n', ', '))
   assert.match(printed, new RegExp(`^https://${nas.address4}/share/[\\w-]{22}\nexpires in`))
 
-  for (const url of [link, `${link}/`]) {
+  for (const url of [link, `${link}/`, link.replace('/share', ':8443/share')]) {
     const page = await curl(browser, url)
     assert.ok(!page.includes(VPN_ADDRESS) && !page.includes('without encryption'), page)
     const zip = new URL(/href="([^"]*\.zip)"/.exec(page)![1]!, url).href

@@ -1,0 +1,31 @@
+// The directory in which the URL of a file lies. On a local network, Kodi reads the directory's response to
+// its end before it plays a video, to find subtitles. It also asks for names such as `Film.edl` there.
+
+import type { ServerResponse } from 'node:http'
+import { unescape as unescapeName } from 'node:querystring'
+import { isPlayable } from '@skep/wire/agent/subtitles.ts'
+
+/** Sends links to `names`. Kodi takes only a relative link whose text is its decoded target. */
+export function sendDirectory(response: ServerResponse, names: Iterable<string>): true {
+  const links = Array.from(names, (name) => `<a href="${escapeName(name)}">${escapeHtml(name)}</a><br>\n`)
+  response
+    .setHeader('content-type', 'text/html; charset=utf-8')
+    .setHeader('cache-control', 'private, no-store')
+    .setHeader('content-security-policy', "sandbox; default-src 'none'")
+    .end(`<!doctype html>\n<title>Files</title>\n${links.join('')}`)
+  return true
+}
+
+/** True if the last part of a URL selects the file `name`. Only audio and video files need their own name. */
+export function selectsFile(escaped: string, name: string): boolean {
+  return !isPlayable(name) || unescapeName(escaped) === name.toWellFormed()
+}
+
+/** Returns a name as the last part of a URL. */
+export function escapeName(name: string): string {
+  return encodeURIComponent(name.toWellFormed())
+}
+
+export function escapeHtml(text: string): string {
+  return text.replaceAll('&', '&amp;').replace(/[<>"]/g, (character) => `&#${character.charCodeAt(0)};`)
+}
