@@ -487,7 +487,7 @@ export class TorrentSwarm {
     this.selection = files
   }
 
-  /** Starts peer discovery, unless it is running, and dials the known peers and the web seeds. */
+  /** Starts peer discovery, unless it is running, and dials the known peers. */
   announce(): void {
     const { record, model, run } = this
     if (!this.discovery?.announcer) {
@@ -498,7 +498,6 @@ export class TorrentSwarm {
     this.addCandidatePeers('manual', peersInMagnetLink(record.link).concat(this.manualPeers ?? []))
     this.addCandidatePeers('resume', record.recentPeers)
     if (run !== null) addDhtNodes(model.context, run.contents)
-    run?.webSeeds?.tick(performance.now())
   }
 
   async scrape(): Promise<void> {
