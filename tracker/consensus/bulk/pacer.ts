@@ -1,4 +1,4 @@
-// Makes a replica's snapshots, backups and migrations yield to Raft's messages. They take turns to send small
+// Makes a replica's snapshots, backlogs, backups and migrations yield to Raft's messages. They take turns to send small
 // pieces at one shared rate (rate.ts). Meanwhile, the pacer pings the other members, because their probes are
 // too rare to show a queue in time.
 
@@ -30,8 +30,6 @@ export type BulkProgress = {
   readonly recipient: string
   readonly startedAtMs: number
   bytes: number
-  /** How long a migration has been copying, without the steps in between. */
-  copyMs: number
   /** An estimate, which the sender may correct. */
   totalBytes: number
 }
@@ -75,7 +73,7 @@ export class BulkPacer {
 
   /** Calls `restart` for a backup or a migration, and lists its progress until `end`. */
   start(kind: BulkProgress['kind'], recipient: string, totalBytes: number): BulkProgress {
-    const progress = { kind, recipient, startedAtMs: this.options.now(), bytes: 0, copyMs: 0, totalBytes }
+    const progress = { kind, recipient, startedAtMs: this.options.now(), bytes: 0, totalBytes }
     this.progress.add(progress)
     if (kind === 'migration') this.pathsByRecipient.set(progress, new Path(MAX_COMMIT_QUEUE_MS))
     this.restart()
@@ -128,7 +126,10 @@ export class BulkPacer {
 
   /** Resolves when a piece may be sent, with true if it had to wait for the rate. */
   admit(byteCount: number, memberId?: number): Promise<boolean> {
-    if (memberId !== undefined) this.lastPieceAtMsByMemberId.set(memberId, this.options.now())
+    if (memberId !== undefined) {
+      if (!this.isRecipient(memberId, this.options.now())) this.restart(memberId)
+      this.lastPieceAtMsByMemberId.set(memberId, this.options.now())
+    }
     return (this.lastTurn = this.lastTurn.then(async () => {
       const { now, pause } = this.options
       let hasWaited = false
@@ -148,14 +149,16 @@ export class BulkPacer {
     return [...this.pathsByMemberId.values(), ...this.pathsByRecipient.values()]
   }
 
+  private isRecipient(memberId: number, nowMs: number): boolean {
+    return nowMs - (this.lastPieceAtMsByMemberId.get(memberId) ?? -Infinity) < RECIPIENT_MS
+  }
+
   /**
    * Returns the paths on which the data can cause a queue. The route of a backup or a migration is unknown.
    * Data for a member takes that member's path, so the bad link of another member must not slow it.
    */
   private pathsInUse(nowMs: number): Path[] {
-    const paths = [...this.lastPieceAtMsByMemberId].flatMap(([id, atMs]) =>
-      nowMs - atMs < RECIPIENT_MS ? (this.pathsByMemberId.get(id) ?? []) : [],
-    )
+    const paths = [...this.pathsByMemberId].flatMap(([id, path]) => (this.isRecipient(id, nowMs) ? path : []))
     return this.progress.size === 0 && paths.length > 0 ? paths : this.allPaths
   }
 

@@ -30,7 +30,7 @@ export interface SnapshotTransport {
    * `Member.reportSnapshotResult`.
    */
   sendSnapshot(to: number, message: Uint8Array): void
-  /** Returns true if it takes an append, to send it later as a part of a snapshot's backlog. */
+  /** Returns true if it takes an append, to send it later as a part of a backlog. */
   deferAppend?(to: number, message: Uint8Array): boolean
   /** Returns the member whose snapshot is arriving here, or 0. */
   currentSenderId(): number

@@ -2,6 +2,7 @@
 // that the pacer allows. transfer.ts schedules the attempts, and each outcome is reported to Raft. A snapshot
 // that has been replaced is not sent.
 
+import { messageInfo } from '@skep/raft/message.ts'
 import { errorMessageOf } from '@skep/runtime/error-message.ts'
 import type { BulkPacer } from '../bulk/pacer.ts'
 import type { LogStore } from '../log/log.ts'
@@ -27,6 +28,12 @@ const LOG_RETENTION_AFTER_SEND_MS = 30_000
 
 /** A shorter append is no backlog. Raft fills the appends of a backlog to twice this size. */
 const MIN_BACKLOG_APPEND_BYTES = 8 * 1024
+
+/** Returns true for a long append of committed entries. No commit waits for those. */
+function beginsBacklog(append: Uint8Array): boolean {
+  const info = append.length < MIN_BACKLOG_APPEND_BYTES ? null : messageInfo(append)
+  return info !== null && info.index + info.entries <= info.commit
+}
 
 export type TransferSenderOptions = {
   readonly log: LogStore
@@ -80,14 +87,14 @@ export class TransferSender {
   }
 
   /**
-   * Takes an append for later sending and returns true, if it belongs to the backlog that has built up during
-   * a snapshot. On a narrow line, that backlog would fill the queue as the snapshot itself would.
+   * Takes an append for later sending and returns true, if it belongs to a backlog: the entries that were
+   * committed while a member was down or received a snapshot. They would fill a narrow line.
    */
   deferAppend(to: number, message: Uint8Array): boolean {
     const backlog = this.backlogByMemberId.get(to)
     if (backlog !== undefined) backlog.push(Uint8Array.from(message))
-    else if (message.length < MIN_BACKLOG_APPEND_BYTES || !this.logRetentionByMemberId.has(to)) return false
-    else void this.sendBacklog(to, [Uint8Array.from(message)])
+    else if (beginsBacklog(message)) void this.sendBacklog(to, [Uint8Array.from(message)])
+    else return false
     return true
   }
 

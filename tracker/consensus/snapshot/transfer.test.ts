@@ -12,6 +12,7 @@ import { memoryDisk } from '../log/fixtures/memory.ts'
 import { levelDbDisk } from '../log/leveldb.ts'
 import type { LogStore } from '../log/log.ts'
 import { openLog } from '../log/store.ts'
+import { encodeVarint } from '../ready-loop/raft-message.ts'
 import {
   encodeMsgSnap,
   encodeStreamHeaderFor,
@@ -101,13 +102,18 @@ test('streams that keep starting without delivering a part do not count as an ar
   assert.deepEqual(senderIds, [1, 1, 0])
 })
 
-test('the backlog of appends after a snapshot waits for the pacer, in order, until leadership is lost', async () => {
+test('a backlog of committed entries waits for the pacer, in order, until leadership is lost', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(2, 200))
   await runTransfer(w)
-  const [short, long] = [new Uint8Array(100), new Uint8Array(16_000)]
+  // A raftpb.Message with index (6) 5, commit (8), and one entry (7) with data (4).
+  const appendOf = (byteCount: number, commit: number) => {
+    const entry = [4 * 8 + 2, ...encodeVarint(byteCount), ...new Uint8Array(byteCount)]
+    return Uint8Array.of(6 * 8, 5, 8 * 8, commit, 7 * 8 + 2, ...encodeVarint(entry.length), ...entry)
+  }
+  const [short, long, uncommitted] = [appendOf(100, 6), appendOf(16_000, 6), appendOf(16_000, 5)]
   const defer = (to: number, ...appends: Uint8Array[]) =>
     appends.map((append) => w.sender.deferAppend(to, append))
-  assert.deepEqual(defer(3, long), [false])
+  assert.deepEqual(defer(3, uncommitted), [false])
   assert.deepEqual(defer(2, short, long, short), [false, true, true])
   await new Promise(setImmediate)
   assert.deepEqual(defer(2, short, long), [false, true])
