@@ -14,6 +14,7 @@ export const FIXED_SEED_COUNTS: Readonly<Record<string, number>> = {
   'tracker --mode floods': 1,
   shards: 30,
   'shards --compare': 20,
+  'shards --planned': 3,
   audience: 60,
   agent: 0,
   'agent --agents 24 --pieces 400': 2,

@@ -2,6 +2,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { setImmediate, setTimeout } from 'node:timers/promises'
+import type { Progress } from '@skep/raft'
 import { ShardController } from '../shard/control/controller.ts'
 import { sendCallsOver, serveCallsOver } from '../shard/control/encoding.ts'
 import { toWords } from '../swarm/records/record.ts'
@@ -10,6 +11,8 @@ import { proposeEntry } from './commands.ts'
 import type { ReplicaComponents } from './components.ts'
 import type { ReplicaShutdown } from './shutdown.ts'
 import { memberStatusesOf } from './status.ts'
+
+const [FOLLOWER_POLL_MS, MAX_FOLLOWER_WAIT_MS] = [5, 1000]
 
 /** Returns the controller, which already serves calls, or null for a standalone replica. */
 export function createShardController(
@@ -60,6 +63,12 @@ export function createShardController(
     propose: async (entry) =>
       (await mainLoopCallbacks.runAndWakeLoop(() => proposeEntry(components, shutdown, entry))) ===
       'committed',
+    async awaitFollowers() {
+      const { replica } = member
+      const [index, endMs] = [replica.appliedIndex, monotonicMs() + MAX_FOLLOWER_WAIT_MS]
+      const isAwaited = ({ match, next }: Progress): boolean => match < index && next > index
+      while (monotonicMs() < endMs && replica.progress().some(isAwaited)) await setTimeout(FOLLOWER_POLL_MS)
+    },
     call: sendCallsOver(shardNetwork.channels),
     bulkPacer: components.bulkPacer,
     nowMs: monotonicMs,

@@ -73,6 +73,7 @@ export type Status = {
     readonly memoryBytes?: string
     readonly growthPendingReason?: string
   }
+  readonly disk?: { readonly logBytes?: string }
   /** Absent until the replica belongs to a cluster. */
   readonly raft?: {
     readonly clusterId?: string

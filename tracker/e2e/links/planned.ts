@@ -27,6 +27,12 @@ const TRANSFER_TIMEOUT_MS = 200_000
 const POLL_INTERVAL_MS = 100
 
 const NARROW: Topology = { upMegabits: 4, queueMs: 1000, roundTripMs: () => 20 }
+/** Three regions, each with one replica of each shard. */
+const CONTINENTS: Topology = {
+  roundTripMs: (a, b) => ((a - b) % 3 === 0 ? 1 : [300, 220, 80][(a % 3) + (b % 3) - 1]!),
+  jitterMs: 40,
+  lossPercent: 1,
+}
 
 type Scenario = { readonly hostCount: number; readonly run: (cluster: Cluster) => Promise<void> }
 /** `peerCount` sets the size of a transfer, and `minShare` the share of the line's rate that it must get. */
@@ -43,6 +49,10 @@ export const PLANNED_SCENARIOS: Record<string, Scenario> = {
   'backup-of-leader': backup(NARROW, 2),
   'backup-of-follower': backup(NARROW, 0),
   migration: migration(NARROW),
+  // Slots may be frozen only briefly, and much of that time then goes to round trips.
+  'migration-far': migration({ ...NARROW, roundTripMs: () => 200, minShare: 0.3 }),
+  'migration-lossy': migration({ ...CONTINENTS, peerCount: PEER_COUNT / 4 }),
+  'catch-up': catchUp(NARROW),
 
   restarts: {
     hostCount: REPLICA_COUNT,
@@ -57,8 +67,7 @@ export const PLANNED_SCENARIOS: Record<string, Scenario> = {
   'three-regions': {
     hostCount: REPLICA_COUNT,
     async run(cluster) {
-      const roundTripMs = (a: number, b: number) => [300, 220, 80][a + b - 1]!
-      await settle(cluster, { roundTripMs, jitterMs: 40, lossPercent: 1 })
+      await settle(cluster, CONTINENTS)
       await observe(cluster, { text: 'nothing happens', run: () => sleep(120_000, undefined) })
     },
   },
@@ -119,6 +128,31 @@ function snapshot(conditions: Conditions, meanwhile?: (cluster: Cluster) => Prom
     })
   }
   return { hostCount: REPLICA_COUNT + 1, run }
+}
+
+/** The first replica returns, and the leader's log still has the entries that it lacks. */
+function catchUp(conditions: Conditions): Scenario {
+  const run = async (cluster: Cluster): Promise<void> => {
+    const { replicas } = cluster
+    const [follower, , leader] = replicas.all as [Replica, Replica, Replica]
+    const readRaft = async (replica: Replica) => (await replicas.status(replica))?.raft
+    await replicas.stopCleanly(follower)
+    await addPeers(leader, conditions.peerCount)
+    const minIndex = Number((await readRaft(leader))!.commitIndex)
+    const bytes = Number((await replicas.status(leader))!.disk!.logBytes)
+    await settle(cluster, conditions)
+    const receive = async (): Promise<Transferred> => {
+      follower.restart()
+      await until('the follower runs', TRANSFER_TIMEOUT_MS, () => readRaft(follower), POLL_INTERVAL_MS)
+      const startMs = performance.now()
+      const hasCaughtUp = async () => Number((await readRaft(follower))?.appliedIndex) >= minIndex
+      await until('the follower has caught up', TRANSFER_TIMEOUT_MS, hasCaughtUp, POLL_INTERVAL_MS)
+      return { bytes, durationMs: performance.now() - startMs }
+    }
+    const text = `${follower.name} catches up from the log`
+    await observe(cluster, { text, stopped: [follower], run: receive, ...boundsOf(conditions) })
+  }
+  return { hostCount: REPLICA_COUNT, run }
 }
 
 /** A host that is no member saves a backup of the replica with this number. */

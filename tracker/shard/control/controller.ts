@@ -2,7 +2,6 @@
 // other leaders and moves its slots, and shard 0's leader coordinates and distributes the configuration. Each
 // of these tasks starts from the replicated state, so any of them may fail or be interrupted at any point.
 
-import type { BulkProgress } from '../../consensus/bulk/pacer.ts'
 import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
@@ -12,13 +11,21 @@ import { copyConfigTo, renewConfigLease } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
 import { copyHybrids } from './hybrid-move.ts'
 import { LoadMeter } from './load.ts'
-import { handOverAccounting, isReadyToImport, migrateSlots, nextOwnMove, TargetFull } from './migration.ts'
+import {
+  handOverAccounting,
+  isReadyToImport,
+  nextOwnMove,
+  purge,
+  SlotMover,
+  TargetFull,
+} from './migration.ts'
 import { type ShardHost, ShardNode } from './node.ts'
 import { ShardRequestError } from './plan.ts'
 
 const GOSSIP_INTERVAL_MS = 1000
 const LOAD_REVIEW_INTERVAL_MS = 5000
 const RETRY_DELAY_MS = 500
+const READINESS_INTERVAL_MS = 100
 const CONFIG_LEASE_INTERVAL_MS = 500
 /** A shard is reported as behind once it has lacked a change of the configuration for this long. */
 const CONFIG_BEHIND_AFTER_MS = 2000
@@ -111,6 +118,8 @@ export class ShardController {
             `the table of shard ${routes.localShard} is too full; add a shard`,
           )
         const { incoming, handOvers } = routes.state()
+        // The source paces its imports by these responses, so they also protect the slowest follower's line.
+        if (incoming !== null) await host.awaitFollowers()
         return { incoming, handOvers }
       }
       case 'newest config':
@@ -172,25 +181,26 @@ export class ShardController {
     const { node } = this
     const { routes, host } = node
     const target = nextOwnMove(node)?.to
-    let progress: BulkProgress | undefined
+    let mover: SlotMover | undefined
     try {
       while (host.leaderTerm() !== 0) {
         const { topology, outgoing, purgeCursor, isRemoved } = routes.state()
         const move = nextOwnMove(node)
         if (isRemoved) return
         if (outgoing !== null) await node.commit({ action: 'abort', attempt: outgoing.attempt })
-        else if (purgeCursor !== null) await node.commit({ action: 'purge' })
+        else if (purgeCursor !== null) await purge(node)
         else if (findShard(topology, routes.localShard)?.phase === 'retiring')
           return await handOverAccounting(node)
-        else if (move === null || move.to !== target || !(await isReadyToImport(node, move.to))) return
+        else if (move === null || move.to !== target) return
+        else if (!isReadyToImport(node, await node.gossipWith(target)))
+          await host.pause(READINESS_INTERVAL_MS)
         else {
-          progress ??= host.bulkPacer.start('migration', `shard ${target}`, 0)
-          const moved = migrateSlots(node, move, this.loadMeter.currentRate, progress)
-          if (!(await moved.catch((error) => this.abortMigration(error)))) return
+          mover ??= new SlotMover(node, target, () => this.loadMeter.currentRate)
+          if (!(await mover.move().catch((error) => this.abortMigration(error)))) return
         }
       }
     } finally {
-      if (progress) host.bulkPacer.end(progress)
+      mover?.end()
     }
   }
 

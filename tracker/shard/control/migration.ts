@@ -18,16 +18,18 @@ import { assertSameSettings } from './plan.ts'
 const BUSY_REQUEST_RATE = 100
 const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
-/** A migration has only the data that can be copied in this time, because requests for its slots wait. */
-const MAX_COPY_MS = 1800
-/** The line's rate is unknown at first. Later migrations follow the rate of the earlier ones. */
-const FIRST_MIGRATION_BYTES = 32_768
+/** Requests wait for frozen slots, and by default fail after 3.5 s. */
+const MAX_WAIT_MS = 3400
+/** The release, the merge and a waiting request follow the copy. They take as long as this many imports. */
+const IMPORTS_AFTER_COPY = 4
+/** A migration gets the data for this share of the time in which it must be copied, up to the maximum. */
+const [PLANNED_SHARE, MAX_PLANNED_COPY_MS] = [0.8, 1800]
+/** The line's rate is unknown at first, so migrations begin small and grow. */
+const [MIN_MIGRATION_BYTES, MAX_GROWTH_FACTOR] = [32_768, 4]
 /** About the size of an exported torrent, peer, session or run. */
 const BYTES_PER_RECORD = 64
-/** Together they stay below Raft's limit on uncommitted data. */
-const MAX_IMPORTS_IN_FLIGHT = 24
-/** The gossip that ends one migration also serves the next, because the line is idle while it is repeated. */
-const MAX_READINESS_AGE_MS = 200
+/** The imports in flight stay below Raft's limit on uncommitted data. */
+const MAX_WORDS_IN_FLIGHT = 24 * MAX_CHUNK_WORDS
 /** A busy shard pauses after a migration for this multiple of the time for which its slots were frozen. */
 const PAUSE_FACTOR = 4
 const MAX_PAUSE_MS = 1000
@@ -44,109 +46,182 @@ export function nextOwnMove(node: ShardNode): SlotMove | null {
   return next?.from === routes.localShard ? next : null
 }
 
-export async function isReadyToImport(node: ShardNode, shard: number): Promise<boolean> {
-  const isReady = (gossip: Gossip | null): boolean =>
+/** Returns true if a shard's gossip says that it can import slots now. */
+export function isReadyToImport(node: ShardNode, gossip: Gossip | null): boolean {
+  return (
     gossip?.importBlocker === '' && !isConfigBehind(gossip.config, configProgressOf(node.host.table.store))
-  return isReady(node.recentGossipOf(shard, MAX_READINESS_AGE_MS)) || isReady(await node.gossipWith(shard))
-}
-
-/**
- * Moves the first slots of `move` to a target that is ready. Resolves with false if they cannot be frozen.
- * After a rejection the slots may still be frozen, and the caller must abort the migration.
- */
-export async function migrateSlots(
-  node: ShardNode,
-  move: SlotMove,
-  requestRate: number,
-  progress: BulkProgress,
-): Promise<boolean> {
-  const { routes, host } = node
-  const term = host.leaderTerm()
-  const { peerCount, torrentCount, sessions, runs } = host.table.store
-  const slotCount = routes.owners().filter((owner) => owner === move.from).length
-  const recordCount = peerCount + torrentCount + sessions.state.highWater + runs.state.highWater
-  const bytesPerSlot = (BYTES_PER_RECORD * recordCount) / slotCount
-  progress.totalBytes = progress.bytes + Math.round(bytesPerSlot * move.slots.length)
-  const maxCount = Math.min(
-    MAX_SLOTS_PER_MIGRATION.idle,
-    Math.ceil((MAX_PEERS_PER_MIGRATION * slotCount) / peerCount),
   )
-  const pacedCount = Math.ceil((MAX_COPY_MS * host.bulkPacer.bytesPerMs) / bytesPerSlot)
-  // A narrow line already keeps the work small.
-  const isBusy = requestRate > BUSY_REQUEST_RATE && pacedCount >= maxCount
-  const provenBytes = progress.bytes * Math.min(1, MAX_COPY_MS / progress.copyMs)
-  const provenCount = Math.ceil(Math.max(FIRST_MIGRATION_BYTES, provenBytes) / bytesPerSlot)
-  const count = Math.min(maxCount, provenCount, isBusy ? MAX_SLOTS_PER_MIGRATION.busy : Infinity)
-  const { topology, lastAttempt } = routes.state()
-  // The plan may come from a forced removal.
-  assertSameSettings(topology!, [move.from, move.to])
-  const serials = {
-    fromSerial: findShard(topology, move.from)!.serial,
-    toSerial: findShard(topology, move.to)!.serial,
-  }
-  const frozenAtMs = host.nowMs()
-  await node.commit({
-    action: 'freeze',
-    migration: { ...move, ...serials, slots: move.slots.slice(0, count), attempt: lastAttempt + 1, term },
-  })
-  const migration = routes.state().outgoing
-  if (migration?.term !== term) return false
-  const copyStartMs = host.nowMs()
-  await copySlots(node, migration, progress)
-  progress.copyMs += host.nowMs() - copyStartMs
-  node.assertLeader(term)
-  const planned = new Set(routes.topology()!.plan.find(({ to }) => to === migration.to)?.slots)
-  const isStillPlanned = migration.slots.every((slot) => planned.has(slot))
-  await node.commit({ action: isStillPlanned ? 'release' : 'abort', attempt: migration.attempt })
-  // The target learns first, because requests for the slots wait until it has.
-  await node.gossipWith(migration.to)
-  const frozenMs = host.nowMs() - frozenAtMs
-  for (const { id } of routes.shards())
-    if (id !== migration.from && id !== migration.to) node.gossipWith(id).catch(() => {})
-  if (isBusy) await host.pause(Math.min(MAX_PAUSE_MS, frozenMs * PAUSE_FACTOR))
-  return true
 }
 
-/** Resolves once the target has committed all data of the frozen slots. */
-async function copySlots(node: ShardNode, migration: Migration, progress: BulkProgress): Promise<void> {
-  const { routes, host } = node
-  const { configVersion } = routes
-  const slots = new Set(migration.slots)
-  const { bulkPacer } = host
-  const imports: Promise<unknown>[] = []
-  let failure: Error | undefined
-  const commit = async (entry: Uint8Array, index: number): Promise<void> => {
-    const { incoming } = await node.callLeader(migration.to, 'commit', null, entry)
-    const isBegun = incoming !== null && isSameAttempt(incoming, migration)
-    if (isBegun && incoming.isOverCapacity)
-      throw new TargetFull(`shard ${migration.to} has no room for more slots`)
-    if (!isBegun || incoming.chunks <= index)
-      throw new Error(`shard ${migration.to} was not ready to import slots`)
+/** Deletes the data of the slots that have moved away. */
+export async function purge(node: ShardNode): Promise<void> {
+  while (node.routes.state().purgeCursor !== null) await node.commit({ action: 'purge' })
+}
+
+/** Moves slots to one target, in migrations whose size follows the rate of the line. */
+export class SlotMover {
+  private readonly node: ShardNode
+  private readonly target: number
+  private readonly requestRate: () => number
+  private readonly progress: BulkProgress
+  private migrationBytes = MIN_MIGRATION_BYTES
+  /** The time of the fastest import, from its call to the response. */
+  private importMs = Infinity
+
+  constructor(node: ShardNode, target: number, requestRate: () => number) {
+    this.node = node
+    this.target = target
+    this.requestRate = requestRate
+    this.progress = node.host.bulkPacer.start('migration', `shard ${target}`, 0)
   }
-  // The calls overlap, because small chunks would otherwise leave the line idle.
-  const send = async ({ kind, words }: SlotChunk): Promise<void> => {
-    const index = imports.length
-    const entry = shardEntry({ action: 'import', migration, index, kind, configVersion }, words)
-    await imports[index - MAX_IMPORTS_IN_FLIGHT]
-    await bulkPacer.admitCall(progress, entry.length, () => {
-      return (imports[index] = commit(entry, index).catch((error: Error) => (failure ??= error)))
-    })
+
+  end(): void {
+    this.node.host.bulkPacer.end(this.progress)
+  }
+
+  /**
+   * Runs one or more migrations to a target that is ready. Resolves with false if it could not freeze slots.
+   * After a rejection, slots may still be frozen, and the caller must abort their migration.
+   */
+  async move(): Promise<boolean> {
+    const { node, target } = this
+    const { routes, host } = node
+    for (let next = await this.freeze(); next !== null; ) {
+      const { migration, isBusy, isSmallest } = next
+      const [frozenAtMs, bytesBefore] = [host.nowMs(), this.progress.bytes]
+      const isCopied = await this.copy(migration, isSmallest ? Infinity : frozenAtMs + this.maxCopyMs)
+      const plannedMs = Math.min(MAX_PLANNED_COPY_MS, PLANNED_SHARE * this.maxCopyMs)
+      const growth = Math.min(MAX_GROWTH_FACTOR, plannedMs / (host.nowMs() - frozenAtMs))
+      this.migrationBytes = growth * (this.progress.bytes - bytesBefore)
+      node.assertLeader(migration.term)
+      const planned = new Set(routes.topology()!.plan.find(({ to }) => to === target)?.slots)
+      const isReleased = isCopied && migration.slots.every((slot) => planned.has(slot))
+      const ended = node.commit({ action: isReleased ? 'release' : 'abort', attempt: migration.attempt })
+      // The remaining steps take several round trips. The next migration uses the line meanwhile.
+      const continues =
+        isReleased &&
+        !isBusy &&
+        routes.state().purgeCursor === null &&
+        isReadyToImport(node, node.recentGossipOf(target))
+      ;[next] = await Promise.all([continues ? this.freeze() : null, ended])
+      const announced = this.announce()
+      if (next !== null) {
+        void Promise.allSettled([announced, purge(node)])
+        continue
+      }
+      await announced
+      if (isBusy) await host.pause(Math.min(MAX_PAUSE_MS, (host.nowMs() - frozenAtMs) * PAUSE_FACTOR))
+      return true
+    }
+    return false
+  }
+
+  /** A longer copy is aborted, so that the waiting requests are served. */
+  private get maxCopyMs(): number {
+    return MAX_WAIT_MS - IMPORTS_AFTER_COPY * this.importMs
+  }
+
+  /** Freezes the next slots for the target. Resolves with null if there are none, or they stay unfrozen. */
+  private async freeze() {
+    const { node, progress } = this
+    const { routes, host } = node
+    const move = nextOwnMove(node)
+    const remaining = move?.to === this.target ? move.slots.filter((slot) => routes.serves(slot)) : []
+    if (remaining.length === 0) return null
+    const { peerCount, torrentCount, sessions, runs } = host.table.store
+    const slotCount = routes.owners().filter((owner) => owner === routes.localShard).length
+    const recordCount = peerCount + torrentCount + sessions.state.highWater + runs.state.highWater
+    const bytesPerSlot = (BYTES_PER_RECORD * recordCount) / slotCount
+    progress.totalBytes = progress.bytes + Math.round(bytesPerSlot * remaining.length)
+    const slotsOf = (bytes: number): number => Math.ceil(Math.max(MIN_MIGRATION_BYTES, bytes) / bytesPerSlot)
+    const maxCount = Math.min(
+      MAX_SLOTS_PER_MIGRATION.idle,
+      Math.ceil((MAX_PEERS_PER_MIGRATION * slotCount) / peerCount),
+    )
+    // A narrow line already keeps the work small.
+    const isBusy =
+      this.requestRate() > BUSY_REQUEST_RATE &&
+      slotsOf(MAX_PLANNED_COPY_MS * host.bulkPacer.bytesPerMs) >= maxCount
+    const count = Math.min(
+      maxCount,
+      slotsOf(this.migrationBytes),
+      isBusy ? MAX_SLOTS_PER_MIGRATION.busy : Infinity,
+    )
+    const { topology, lastAttempt } = routes.state()
+    const [from, to] = [routes.localShard, this.target]
+    // The plan may come from a forced removal.
+    assertSameSettings(topology!, [from, to])
+    const migration = {
+      from,
+      to,
+      fromSerial: findShard(topology, from)!.serial,
+      toSerial: findShard(topology, to)!.serial,
+      slots: remaining.slice(0, count),
+      attempt: lastAttempt + 1,
+      term: host.leaderTerm(),
+    }
+    await node.commit({ action: 'freeze', migration })
+    const { outgoing } = routes.state()
+    const isFrozen = outgoing?.term === migration.term && outgoing.attempt === migration.attempt
+    return isFrozen ? { migration: outgoing, isBusy, isSmallest: count <= slotsOf(0) } : null
+  }
+
+  /** Resolves with true once the target has committed the frozen slots' data, or false at the deadline. */
+  private async copy(migration: Migration, deadlineMs: number): Promise<boolean> {
+    const { node, progress } = this
+    const { routes, host } = node
+    const { configVersion } = routes
+    const slots = new Set(migration.slots)
+    const { bulkPacer } = host
+    const chunkWords = Math.min(MAX_CHUNK_WORDS, Math.floor(bulkPacer.pieceBytes / 4))
+    const imports: Promise<unknown>[] = []
+    let failure: Error | undefined
+    const commit = async (entry: Uint8Array, index: number): Promise<void> => {
+      const calledAtMs = host.nowMs()
+      const { incoming } = await node.callLeader(migration.to, 'commit', null, entry)
+      this.importMs = Math.min(this.importMs, host.nowMs() - calledAtMs)
+      const isBegun = incoming !== null && isSameAttempt(incoming, migration)
+      if (isBegun && incoming.isOverCapacity)
+        throw new TargetFull(`shard ${migration.to} has no room for more slots`)
+      if (!isBegun || incoming.chunks <= index)
+        throw new Error(`shard ${migration.to} was not ready to import slots`)
+    }
+    // The calls overlap, because small chunks would otherwise leave the line idle.
+    const send = async ({ kind, words }: SlotChunk): Promise<void> => {
+      const index = imports.length
+      const entry = shardEntry({ action: 'import', migration, index, kind, configVersion }, words)
+      await imports[index - Math.floor(MAX_WORDS_IN_FLIGHT / chunkWords)]
+      await bulkPacer.admitCall(progress, entry.length, () => {
+        return (imports[index] = commit(entry, index).catch((error: Error) => (failure ??= error)))
+      })
+      if (failure) throw failure
+    }
+    for (const chunk of exportSlots(
+      host.table,
+      (words, at) => slots.has(routes.slotOf(words, at)),
+      chunkWords,
+    )) {
+      await (chunk === null ? host.pause(0) : send(chunk))
+      // A former leader's table may be in the middle of loading a snapshot.
+      node.assertLeader(migration.term)
+      if (host.nowMs() > deadlineMs) return false
+    }
+    // Even empty slots need an import, because a shard with an import in progress is not removed.
+    if (imports.length === 0) await send({ kind: 'swarms', words: NO_PAYLOAD })
+    const timeouts = deadlineMs < Infinity ? [host.pause(Math.max(0, deadlineMs - host.nowMs()))] : []
+    const results = await Promise.race([Promise.all(imports), ...timeouts])
     if (failure) throw failure
+    return results !== undefined
   }
-  const chunkWords = Math.min(MAX_CHUNK_WORDS, Math.floor(bulkPacer.pieceBytes / 4))
-  for (const chunk of exportSlots(
-    host.table,
-    (words, at) => slots.has(routes.slotOf(words, at)),
-    chunkWords,
-  )) {
-    await (chunk === null ? host.pause(0) : send(chunk))
-    // A former leader's table may be in the middle of loading a snapshot.
-    node.assertLeader(migration.term)
+
+  /** Tells the other shards how a migration has ended. Resolves when the target knows. */
+  private async announce(): Promise<void> {
+    const { node, target } = this
+    // The target learns first, because requests for the slots wait until it has.
+    await node.gossipWith(target)
+    for (const { id } of node.routes.shards())
+      if (id !== node.routes.localShard && id !== target) node.gossipWith(id).catch(() => {})
   }
-  // Even empty slots need an import, because a shard with an import in progress is not removed.
-  if (imports.length === 0) await send({ kind: 'swarms', words: NO_PAYLOAD })
-  await Promise.all(imports)
-  if (failure) throw failure
 }
 
 export class TargetFull extends Error {}

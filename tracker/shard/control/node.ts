@@ -32,6 +32,8 @@ export type ShardHost = {
   memberStates(): ReplicaReport['members']
   /** Resolves with true once the entry is applied. After false, it may still be applied. */
   propose(entry: Uint8Array): Promise<boolean>
+  /** Resolves once the followers have acknowledged the applied entries that they were sent, or after 1 s. */
+  awaitFollowers(): Promise<void>
   readonly call: SendCall
   readonly bulkPacer: BulkPacer
   nowMs(): number

@@ -71,6 +71,11 @@ export class Lines {
     if (connection.unsent.push({ bytes, onSent }) === 1) this.fillQueue(connection)
   }
 
+  /** Returns how long a packet would now wait in the queue of a machine's uplink. */
+  queueMsOf(machine: number): number {
+    return Math.max(0, (this.drainedAtMs.get(machine) ?? 0) - this.clock.now())
+  }
+
   private fillQueue(connection: Connection): void {
     const { uplinkBytesPerMs, queueMs } = this.options
     const { from, unsent } = connection

@@ -33,7 +33,10 @@ export const NETWORKS = {
   }),
 
   narrow: (random, memberCount) => {
-    const [mbit, roundTripMs] = [random.pick([(memberCount - 1) / 2, 4, 4, 20]), random.pick([2, 30, 100])]
+    const [mbit, roundTripMs] = [
+      random.pick([(memberCount - 1) / 2, 4, 4, 20]),
+      random.pick([2, 30, 100, 200]),
+    ]
     return {
       description: `uplinks of ${mbit} Mbit/s with a queue of 1 s, and round trips of ${roundTripMs} ms`,
       uplinkBytesPerMs: mbit * BYTES_PER_MS_PER_MBIT,

@@ -33,7 +33,8 @@ const SETTLING_MS = 15_000
 const IDLE_MS = 60_000
 const MAX_STEP_MS = 120_000
 /** A bulk transfer fills its line for this long, unless that takes more than `MAX_BULK_BYTES`. */
-const [BULK_MS, MAX_BULK_BYTES] = [27_000, 13_600_000]
+export const BULK_MS = 27_000
+const MAX_BULK_BYTES = 13_600_000
 /** The time that a bulk transfer may take to begin and to end, whatever its size. */
 const BULK_ALLOWANCE_MS = 4000
 const BULK_OPERATIONS = ['join', 'snapshot', 'backup']

@@ -70,7 +70,7 @@ export abstract class AdministeredRun {
       }
     }
     this.play().then(() => (violation ??= null), fail)
-    await deployment.runUntil(() => violation !== undefined, MAX_SIMULATED_MS)
+    await deployment.runUntil(() => violation !== undefined, MAX_SIMULATED_MS).catch(fail)
     if (violation === undefined)
       violation = `the deployment did not settle: ${unsettledReason(deployment) ?? 'a client or a request still waits'}`
     deployment.releaseTables()

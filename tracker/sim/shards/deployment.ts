@@ -4,6 +4,7 @@
 // lost, delayed and repeated.
 
 import { setImmediate } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Random } from '@skep/testing/sim/random.ts'
 import { decodeJson, encodeJson } from '@skep/wire/json.ts'
@@ -53,7 +54,7 @@ const spareTables: StoreBuffers[] = []
 const batchWriter = new BatchWriter(4096)
 
 function tableWith(limits: TableLimits): StoreBuffers {
-  const spare = spareTables.findLastIndex((table) => table.bootstrapLimits.details === limits.details)
+  const spare = spareTables.findLastIndex((table) => isDeepStrictEqual(table.bootstrapLimits, limits))
   return spare < 0
     ? allocateTableBuffers(limits, true, GROWTH_SIZES_MIB.at(-1))
     : spareTables.splice(spare, 1)[0]!
@@ -61,6 +62,17 @@ function tableWith(limits: TableLimits): StoreBuffers {
 
 /** The point of a migration at which a fault may strike, such as `before freeze` or `after release`. */
 export type StepListener = (step: string, shard: SimShard) => void
+
+/** Replaces the random delays of calls and commits with those of a network (planned.ts). */
+export type ShardNetwork = {
+  /** Resolves when a call or its response has arrived. */
+  transmit(from: SimReplica, to: SimReplica, byteCount: number): Promise<void>
+  /** Resolves when a majority has a leader's entry. */
+  replicate(leader: SimReplica, byteCount: number): Promise<void>
+  awaitFollowers(leader: SimReplica): Promise<void>
+  pingMembers(from: SimReplica, pacer: BulkPacer): number[]
+  pause(replica: SimReplica, ms: number): Promise<void>
+}
 
 export class SimReplica {
   readonly shard: SimShard
@@ -158,7 +170,9 @@ export class SimReplica {
         ),
       )
     const now = () => clock.now()
-    const pause = (ms: number) => whileRunning(deployment.sleep(ms))
+    const pause = (ms: number) => whileRunning(deployment.network?.pause(this, ms) ?? deployment.sleep(ms))
+    const pingMembers = (): number[] => deployment.network?.pingMembers(this, bulkPacer) ?? []
+    const bulkPacer = new BulkPacer({ now, pause, pingMembers })
     const controller: ShardController = new ShardController({
       table: this.applier.tableWriter,
       name: this.address,
@@ -177,8 +191,9 @@ export class SimReplica {
       memberAddresses: () => shard.replicas.slice(0, shard.memberCount).map(({ address }) => address),
       memberStates: () => [],
       propose: (entry) => whileRunning(shard.propose(this, entry)),
+      awaitFollowers: () => whileRunning(deployment.network?.awaitFollowers(this) ?? Promise.resolve()),
       call: (address, call, payload) => whileRunning(deployment.call(this, address, call, payload)),
-      bulkPacer: new BulkPacer({ now, pause, pingMembers: () => [] }),
+      bulkPacer,
       nowMs: now,
       pause,
       randomKey: () => [...toWords(random.bytes(16))],
@@ -212,7 +227,7 @@ export class SimShard {
     const { random } = deployment
     this.deployment = deployment
     this.id = id
-    this.limits = { ...SMALL_LIMITS, details: hasPeerDetails }
+    this.limits = { ...deployment.limits, details: hasPeerDetails }
     this.clusterId = random.bytes(16).toHex()
     this.replicas = [0, 1, 2].map((index) => new SimReplica(this, index))
     this.learner = this.replicas[2]!
@@ -271,7 +286,9 @@ export class SimShard {
     deployment.onStep(`before ${command}`, this)
     const isSlow =
       deployment.isNetworkFaulty && deployment.random.chance(command === deployment.slowCommand ? 0.6 : 0.01)
-    let delay: Promise<unknown> = deployment.sleep(deployment.random.between(1, isSlow ? 2000 : 10))
+    let delay: Promise<unknown> =
+      deployment.network?.replicate(replica, entry.length) ??
+      deployment.sleep(deployment.random.between(1, isSlow ? 2000 : 10))
     // Imports overlap, and rely on the log to keep their order.
     if (command === 'import') delay = this.lastImportDelay = Promise.all([this.lastImportDelay, delay])
     await delay
@@ -380,6 +397,9 @@ export class SimDeployment {
   private readonly replicasByAddress = new Map<string, SimReplica>()
   private callCount = 0
   isNetworkFaulty = true
+  network: ShardNetwork | null = null
+  /** The capacity of the shards that start from now on. */
+  limits = SMALL_LIMITS
   /** The command whose commit often takes so long that the leader gossips meanwhile. */
   slowCommand = ''
   /** True after the loss or recovery of a shard. Peers and accounting may then be missing. */
@@ -465,15 +485,18 @@ export class SimDeployment {
     const isLate = (): boolean => this.isNetworkFaulty && random.chance(0.01)
     const isCut = (end: SimReplica | null): boolean =>
       end !== null && (end.isCutFromOtherShards || end.shard === this.isolatedShard)
-    const transmit = (arrive: () => void): void => {
-      if (from === to || !(isCut(from) || isCut(to)))
+    const transmit = (message: ShardCall | ShardResponse | null, arrive: () => void): void => {
+      if (this.network !== null && from !== null) {
+        const [sender, recipient, extraBytes] = message === call ? [from, to, payload.length] : [to, from, 0]
+        void this.network.transmit(sender, recipient, encodeJson(message).length + extraBytes).then(arrive)
+      } else if (from === to || !(isCut(from) || isCut(to)))
         clock.after(isLate() ? random.between(100, 2 * TIMEOUT_MS) : 1, arrive)
     }
     const timeout = clock.after(call.method === 'admin' ? 4 * TIMEOUT_MS : TIMEOUT_MS, () =>
       reject(new Error(`no response from ${address}`)),
     )
-    const respond = (settle: () => void): void =>
-      transmit(() => {
+    const respond = (response: ShardResponse | null, settle: () => void): void =>
+      transmit(response, () => {
         clock.cancel(timeout)
         settle()
       })
@@ -482,11 +505,11 @@ export class SimDeployment {
         (response) => {
           if (isChecked || call.method === 'commit')
             decodeJson(responseSchemaOf(call.method), encodeJson(response))
-          respond(() => resolve(response))
+          respond(response, () => resolve(response))
         },
-        (error) => respond(() => reject(error)),
+        (error) => respond(null, () => reject(error)),
       )
-    transmit(deliver)
+    transmit(call, deliver)
     // Only an early duplicate arrives while its migration is still importing.
     if (call.method === 'commit' && this.isNetworkFaulty && random.chance(0.2))
       for (const delayMs of [2, random.between(1, 2000)])

@@ -14,7 +14,8 @@ import type { HandOverCommand } from './commands.ts'
 
 /** The position of a finished hand-over. */
 export const HAND_OVER_DONE = -1
-const RECORDS_PER_CHUNK = 1024
+/** Chunks are sent one at a time and not paced, so one must not occupy a narrow line for long. */
+const RECORDS_PER_CHUNK = 256
 
 /**
  * Returns the chunk that follows the position `from`, and the position after it. Only the newest

@@ -13,7 +13,8 @@ import type { LinkMeasurement, LinkReport, Probe } from './probe.ts'
  * The longest round trips of a good and of a usable link, in keepalive intervals. A follower's lease takes
  * two round trips. It has gaps if they are longer than about 0.5, and never begins above 0.85.
  */
-const [GOOD_ROUND_TRIP, USABLE_ROUND_TRIP] = [0.5, 0.7]
+export const GOOD_ROUND_TRIP = 0.5
+const USABLE_ROUND_TRIP = 0.7
 // Durations in the unit that `timeUnitMs` returns.
 /** Probes are sent as if the unit were 1 s, so that they are on time for a member with another keepalive. */
 export const PROBE_INTERVAL = 0.5
