@@ -36,6 +36,7 @@ export const FAULT_NAMES = [
   'damaged other file',
   'older database',
   'older files',
+  'later copy',
   'older page',
   'missing file',
   'damaged row while running',
@@ -111,6 +112,8 @@ export class Sequence {
         return this.restoreBackup(signal)
       case 'older files':
         return this.replaceFiles(signal, () => this.pickOlderFiles())
+      case 'later copy':
+        return this.copyTwice(signal)
       case 'older page':
         return this.replaceFiles(signal, () => this.pickOlderPage())
       case 'missing file':
@@ -251,6 +254,20 @@ export class Sequence {
     await this.startAfterDamage(() =>
       this.allowRollback(signal === 'SIGKILL' ? this.copied : this.backup.torrents),
     )
+  }
+
+  /** Copies the directory of the running agent, and later again without deleting a file. Nothing is lost. */
+  private async copyTwice(signal: Signal): Promise<void> {
+    const { f, model } = this
+    await this.sendToAgent('pair a device')
+    f.agent.program.kill('SIGSTOP')
+    const earlier = readFiles(f.dataDir)
+    f.agent.program.kill('SIGCONT')
+    await this.sendBatch(model.listed, 'download')
+    await this.stop(signal)
+    this.trace('fault: the directory is copied over an earlier copy')
+    replaceFiles(f.dataDir, new Map([...earlier, ...readFiles(f.dataDir)]))
+    await this.start((warning) => assert.equal(warning, this.warningAtStart))
   }
 
   /** `pick` builds a directory from `history`, which then ends with the present. */

@@ -2,6 +2,7 @@
 // may return, unless the directory is a consistent state of one time.
 
 import assert from 'node:assert/strict'
+import { readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
@@ -10,7 +11,7 @@ import { captureState, readStateText } from '../sim/state.ts'
 import { type Files, mixFiles, outdatedPages, readFiles, replaceFiles } from '../sim/state-files.ts'
 import { createTempDir } from '../sim/torrent.ts'
 import { createOrSalvage } from './salvage.ts'
-import { type Change, isDamage } from './table.ts'
+import { type Change, isDamage, PAGE_BYTES } from './table.ts'
 import { Writer } from './writer.ts'
 
 /** `SKEP_ROLLBACK_SEEDS=100` takes many minutes. */
@@ -96,6 +97,21 @@ async function claimsAfterStart(path: string, files: Files): Promise<Set<string>
   return claims
 }
 
+/** Returns the directory after a start, `count` transactions, and a stop or `kill -9`. */
+async function runFrom(path: string, files: Files, count: number, signal: 'stop' | 'kill'): Promise<Files> {
+  replaceFiles(dirname(path), files)
+  await createOrSalvage(path)
+  const [writer, random] = [new Writer(path), new Random(count)]
+  for (let i = 0; i < count; i++) writer.commit(randomChanges(random), {})
+  const whenKilled = readFiles(dirname(path))
+  writer.close()
+  return signal === 'kill' ? whenKilled : readFiles(dirname(path))
+}
+
+function metainfoIn(path: string): string {
+  return readStateText(path, 'metainfo/')
+}
+
 /** A torrent that runs without its .torrent file would look for peers in the DHT, even if it is private. */
 function assertNoMagnetLinks(path: string): void {
   const rows = new Map(captureState(path, ''))
@@ -133,6 +149,43 @@ for (let seed = 1; seed <= SEED_COUNT; seed++) {
     for (const { files, claims } of history) {
       assert.deepEqual(await claimsAfterStart(path, files), claims)
       assert.equal(readStateText(path, 'restored'), '')
+    }
+  })
+
+  test(`a later copy over an earlier one keeps all claims (seed ${seed})`, async () => {
+    for (const [time, { files, claims }] of history.entries()) {
+      const later = await runFrom(path, files, 0, 'stop')
+      const earlier = history.slice(0, time + 1).map((each) => each.files)
+      // The user has also tried an earlier copy, so its log has other transactions with the same numbers.
+      if (time > 0)
+        for (const count of [1, 12]) earlier.push(await runFrom(path, earlier[time - 1]!, count, 'kill'))
+      for (const [i, each] of earlier.entries()) {
+        const what = `time ${time} over copy ${i}`
+        assert.deepEqual(await claimsAfterStart(path, new Map([...each, ...later])), claims, what)
+        assert.equal(readStateText(path, 'restored'), '', what)
+        const torrents = metainfoIn(path)
+        await claimsAfterStart(path, new Map(each).set('state.db', later.get('state.db')!))
+        assert.ok(metainfoIn(path) === torrents, `${what}: an interrupted copy changes the torrents`)
+      }
+    }
+  })
+
+  test(`a log that continues the database is applied with any commit file (seed ${seed})`, async () => {
+    const files = await runFrom(path, history[1]!.files, 3, 'kill')
+    const torrents = metainfoIn(path)
+    for (const other of history) {
+      await claimsAfterStart(path, new Map(files).set('state.db.commit', other.files.get('state.db.commit')!))
+      assert.ok(metainfoIn(path) === torrents, 'the torrents have changed')
+    }
+  })
+
+  test(`a kill at any page of a checkpoint loses nothing (seed ${seed})`, async () => {
+    const files = await runFrom(path, history.at(-1)!.files, 8, 'kill')
+    const [claims, before, after] = [claimsIn(path), files.get('state.db')!, readFileSync(path)]
+    for (let end = PAGE_BYTES; end <= after.length; end += PAGE_BYTES) {
+      if (after.subarray(end - PAGE_BYTES, end).equals(before.subarray(end - PAGE_BYTES, end))) continue
+      const mainFile = Buffer.concat([after.subarray(0, end), before.subarray(end)])
+      assert.deepEqual(await claimsAfterStart(path, new Map(files).set('state.db', mainFile)), claims)
     }
   })
 

@@ -6,13 +6,13 @@ import {
   type CommitFile,
   commitNumberInMainFile,
   expectedDigest,
-  isMainFileOlder,
   newCommitFile,
   readCommitFile,
   writeCommitFile,
 } from './commit-file.ts'
 import { EMPTY_DIGEST, isSameDigest } from './digest.ts'
 import { inspect } from './inspect.ts'
+import { originOfLog } from './log.ts'
 import { rebuild } from './rebuild.ts'
 import { copyPathOf, createDatabase, isLogEmpty } from './table.ts'
 import { readEarlierCommitFile, upgradeCommitFile } from './upgrade.ts'
@@ -32,10 +32,14 @@ export async function createOrSalvage(path: string): Promise<readonly string[]> 
     await createEmptyState(path)
     return []
   }
-  // SQLite would apply the log of a newer database to a file from a backup, and mix the pages of both.
-  if (!isLogEmpty(path) && (isMainFileOlder(path, file.checkpointed) || isCompactedBackup(path)))
-    file = setLogAside(path, file)
-  else if (earlier) file = await upgradeCommitFile(path, earlier)
+  const origin = isLogEmpty(path) ? 'own' : isCompactedBackup(path) ? 'later' : originOfLog(path)
+  if (origin === 'foreign') setLogAside(path)
+  if (origin === 'later') {
+    // The log may be the only sign of the rollback, so the commit file loses its proof first.
+    file = newCommitFile(file, null)
+    writeCommitFile(path, file)
+    setLogAside(path)
+  } else if (earlier) file = await upgradeCommitFile(path, earlier)
   file = catchUpWithLaterFiles(path, file)
   const found = inspect(path, (table) => {
     const digest = table.verifyRows(isValidRow)
@@ -57,13 +61,10 @@ export async function createEmptyState(path: string): Promise<void> {
   await createDatabase(path, () => {})
 }
 
-/** Returns the new commit file. It is written first, because the log may be the only sign of the rollback. */
-function setLogAside(path: string, file: CommitFile): CommitFile {
-  const withoutProof = newCommitFile(file, null)
-  writeCommitFile(path, withoutProof)
+/** SQLite would otherwise apply the log, and mix the pages of two databases. */
+function setLogAside(path: string): void {
   rmSync(`${path}.spare`, { force: true })
   renameSync(`${path}-wal`, `${path}.unused-wal`)
-  return withoutProof
 }
 
 /** The main file and the copy can show that the commit file is outdated, and the log with it. */

@@ -16,7 +16,10 @@ export type Row = readonly [key: string, value: Uint8Array]
 /** A row as it was read. The value is null if its checksum does not hold. */
 export type StoredRow = readonly [key: string, value: Uint8Array | null]
 /** The row `commit`, which describes the last transaction. Until release 0.8.0, it had only the number. */
-export type CommitRow = { readonly number: number; readonly token?: string; readonly digest?: Digest }
+export type CommitRow = { readonly number: number; readonly token?: string; readonly digest?: Digest } & {
+  /** The digest before the transaction. Release 0.9.0 does not write it. */
+  readonly base?: Digest
+}
 
 /**
  * How a connection shares the file. Except on Windows, none needs shared memory, which some file systems
@@ -183,7 +186,11 @@ export class Table implements Disposable {
    * Applies the changes and writes the row `commit` in one transaction. `digest` is that of the rows before
    * the changes. Returns the new one.
    */
-  commitWithDigest(changes: Iterable<Change>, { number, token, digest }: Required<CommitRow>): Digest {
+  commitWithDigest(
+    changes: Iterable<Change>,
+    { number, token, digest }: Required<Omit<CommitRow, 'base'>>,
+  ): Digest {
+    const base = digest
     this.inTransaction(() => {
       for (const change of changes) {
         const [key, value] = change
@@ -193,7 +200,7 @@ export class Table implements Disposable {
         const replaced = value === null ? 0 : Number(this.prepare(READ_CHECKSUM).get(key)?.[0] ?? 0)
         digest = addToDigest(digest, key, this.apply(change) - replaced)
       }
-      this.apply(['commit', JSON.stringify({ number, token, digest })])
+      this.apply(['commit', JSON.stringify({ number, token, digest, base })])
     })
     return digest
   }
