@@ -308,6 +308,18 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
       assert.deepEqual([removed.deleted, removed.keptCount], [0, 1])
     })
 
+  for (const state of ['unchecked', 'paused', 'running', 'begun'] as const)
+    test(`remove --data --adopted keeps a copy that a torrent has not shown as its own (${state})`, async (t) => {
+      const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+      await f.addAndCheck(torrent, state === 'unchecked' ? { start: 'paused' } : {})
+      if (state === 'begun') await f.fetchFromSeeder(torrent, 1)
+      if (state !== 'running') await f.runAndWaitForCheck('pause', torrent)
+      f.writeFiles({ copy: torrent.data })
+      fs.renameSync(f.downloadPath('copy'), f.downloadPath(torrent.name))
+      assertReportedKeptFiles(await f.removeWithData(torrent, { adopted: true }), { 'film.mkv': 'adopted' })
+      f.assertExactFiles(fileContentsByPath(torrent))
+    })
+
   test('remove --data deletes preexisting files only with --adopted', async (t) => {
     const torrent = twoFileTorrent()
     const f = await Fixture.startWithFiles(t, fileContentsByPath(torrent))

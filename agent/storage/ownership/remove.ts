@@ -22,7 +22,7 @@ export type FileDeletionResult = {
 }
 
 export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths' | 'contentLayout' | 'published'> & {
-  /** Also delete files that the agent did not create, if they pass their hashes and are not published. */
+  /** Also delete files that the agent did not create, if the torrent has used them and they pass their hashes. */
   readonly includePreexistingFiles: boolean
 }
 
@@ -74,6 +74,8 @@ export async function deleteFiles(
     else if (published) kept.push({ path, reason: 'published' })
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
+    else if (!created && !ownsTarget && isNewToTorrent(data, inspection, file))
+      kept.push({ path, reason: 'adopted' })
     else if (!directory.isAllowed) kept.push({ path, reason: 'outside' })
     else if (directory.hasSymlink && !(created && isExplicit && !directory.wasCreated))
       kept.push({ path, reason: 'symlink' })
@@ -128,6 +130,17 @@ function holdsOnlyTorrentData(
   return verdicts[file] === 'adopted'
     ? layout.hasAllPiecesOfFile(file, have)
     : isWritableRole(verdicts[file]!) && isWritableRole(ledger.files[file]!.role)
+}
+
+/** True for a file that the user has put in the place of missing data since the torrent's last check. */
+function isNewToTorrent(
+  { layout, ledger, resumeData }: TorrentFilesContext,
+  { verdicts }: FileInspectionResult,
+  file: number,
+): boolean {
+  const { role } = ledger.files[file]!
+  if (verdicts[file] !== 'adopted' || role === 'adopted') return false
+  return role === 'none' || resumeData === null || !layout.hasAllPiecesOfFile(file, resumeData.have)
 }
 
 async function missingDownloadDirs({ ledger: { files }, disk }: TorrentFilesContext): Promise<KeptFile[]> {
