@@ -8,8 +8,9 @@ install_packages() {
 
 # Installs the programs that the slow tests need. If one cannot be installed, its tests fail and name it.
 install_test_tools() {
-  if ! command -v mktorrent >/dev/null || ! command -v mergerfs >/dev/null || ! command -v unzip >/dev/null; then
-    install_packages mktorrent mergerfs e2fsprogs unzip
+  if ! command -v mktorrent >/dev/null || ! command -v mergerfs >/dev/null || ! command -v unzip >/dev/null ||
+    ! command -v rsync >/dev/null; then
+    install_packages mktorrent mergerfs e2fsprogs unzip rsync
   fi
 }
 

@@ -62,7 +62,7 @@ export async function openControlApi(
   push.retainDevices(Array.from(devices.principals(), ({ deviceName }) => deviceName))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
   const accessControl = new AccessControl(
-    await loadOrCreateControlToken(config),
+    await loadOrCreateControlToken(context, database),
     names,
     config.controlOrigins,
     devices,

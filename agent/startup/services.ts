@@ -104,7 +104,11 @@ export async function openSharedServices(
     lanTrackerDiscovery,
     now: Date.now,
     addressPolicy: newAddressPolicy(config.trackers, network),
-    datasetAccess: new DatasetAccess(await loadOrCreateControlToken(config), config.internalOrigins, network),
+    datasetAccess: new DatasetAccess(
+      await loadOrCreateControlToken(context, database),
+      config.internalOrigins,
+      network,
+    ),
     userAgent,
     xsDownloadLimit: limitConcurrency(MAX_CONCURRENT_XS_DOWNLOADS),
     dht: udpPort && (await startDht(context, database, network, udpPort, peerManager)),

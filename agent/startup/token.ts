@@ -8,7 +8,7 @@ import type { StateDatabase } from '../storage/database/database.ts'
 import { ignoreDiskFull } from '../storage/fs/free-space.ts'
 import { readFileIfExists, writeFileAtomic } from '../storage/fs/state-files.ts'
 import { put } from '../storage/schema/keys.ts'
-import type { AgentConfig } from './options.ts'
+import type { StartupContext } from './context.ts'
 
 const MIN_TOKEN_LENGTH = 32
 
@@ -16,7 +16,10 @@ const MIN_TOKEN_LENGTH = 32
  * Returns the token. It comes from --control-token-file, or is generated at the first start. Either way the
  * CLI finds it in the data directory. Rejects if the token is too short or has invalid characters.
  */
-export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: AgentConfig): Promise<string> {
+export async function loadOrCreateControlToken(
+  { config: { dataDir, controlTokenFile }, log }: StartupContext,
+  database: StateDatabase,
+): Promise<string> {
   const path = join(dataDir, 'control-token')
   const stored = readFileIfExists(path)?.toString().trim()
   const token =
@@ -29,6 +32,10 @@ export async function loadOrCreateControlToken({ dataDir, controlTokenFile }: Ag
       `${controlTokenFile ?? path} contains no valid token: expected at least ${MIN_TOKEN_LENGTH} letters, digits, _ or -${controlTokenFile === null ? '; delete the file to generate one' : ''}`,
     )
   if (token !== stored) await writeFileAtomic(path, `${token}\n`)
+  if (stored === undefined && controlTokenFile === null && (await database.get('agent-id')) !== null)
+    log.warn(
+      `${path} was missing, so the agent has a new token. Give it to tools such as Sonarr, or put the old file back and restart the agent`,
+    )
   return token
 }
 
