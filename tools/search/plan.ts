@@ -19,6 +19,7 @@ export const FIXED_SEED_COUNTS: Readonly<Record<string, number>> = {
   agent: 0,
   'agent --agents 24 --pieces 400': 2,
   session: 150,
+  'session --small-disks': 30,
   dht: 3,
   operator: 12,
   'operator --crashes': 6,

@@ -12,12 +12,14 @@ import { NUMBER_SUFFIXES } from '../../storage/fs/names.ts'
 import { DataUnavailableError } from '../../storage/guard/errors.ts'
 import type { FileRename } from '../../storage/ownership/move.ts'
 import type { FileDeletionResult } from '../../storage/ownership/remove.ts'
+import type { LimitedDisks } from './space.ts'
 import { contentOf, dataOf, PIECE_BYTES } from './torrents.ts'
 import { type LedgerEntry, PIECES, type SimulatedFile, type World } from './world.ts'
 
 /** The parts of the simulated process (process.ts) that its files use. */
 type Process = {
   readonly world: World
+  readonly space: LimitedDisks | null
   readonly allFiles: Set<SimulatedFiles>
   readonly pathsBeingReleased: Set<string>
   accessState(): Promise<void>
@@ -284,6 +286,10 @@ export class SimulatedFiles {
     }
     return this.release(async (users) => {
       throwIfBlocked()
+      const { space } = this.process
+      const mayCopy = from.split('/')[1] !== to.split('/')[1] || users.length > 0 || keepsAdopted
+      using claim =
+        space && this.file && from !== to && mayCopy ? await space.claimForCopy(this.file, to) : null
       await onPlanned()
       await world.access(to)
       throwIfBlocked()
@@ -292,7 +298,9 @@ export class SimulatedFiles {
         const isKept = users.length > 0 || (keepsAdopted && this.entry!.role === 'adopted')
         const isCreated = [this, ...users].some(({ entry }) => entry?.role === 'created')
         world.log(`${this.label} ${isKept ? 'copies' : 'moves'} ${from} to ${to}`)
-        world.files.set(to, { ...file, version: file.version + 1, mayRemain: file.mayRemain || !isCreated })
+        const copy = { ...file, version: file.version + 1, mayRemain: file.mayRemain || !isCreated }
+        if (claim) claim.write(() => world.files.set(to, copy))
+        else world.files.set(to, copy)
         if (isKept) this.passOwnership(users)
         else this.unlink(false)
         if (isCreated) this.setEntry({ role: 'created' })

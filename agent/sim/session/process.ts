@@ -1,6 +1,7 @@
 // One life of a simulated agent. The session, its planner and executor, and `TorrentRun` are the real code.
 // The storage, the database, the trackers and the hooks are models that check what they are asked to do.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import { openLogger } from '@skep/runtime/log.ts'
 import { DEFAULT_SETTINGS, type Settings } from '@skep/wire/agent/settings.ts'
 import type { TorrentAnnounceOptions } from '../../discovery/trackers/trackers.ts'
@@ -19,7 +20,9 @@ import type { KnownMetadata } from '../../session/torrent-files.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import type { TorrentModel } from '../../session/torrent-model.ts'
 import { StateError } from '../../storage/database/errors.ts'
+import type { SpaceRequest } from '../../storage/fs/space-reserve.ts'
 import { bitfieldOf, SimulatedFiles } from './files.ts'
+import { type LimitedDisks, MAX_PIECE_MS, RESERVE_BYTES } from './space.ts'
 import { dataOf, PIECE_BYTES, torrentOf } from './torrents.ts'
 import { PIECES, type World } from './world.ts'
 
@@ -32,11 +35,11 @@ const RESOURCES = {
   connectionManager,
   localIdentity: { peerId: new Uint8Array(20) },
   dht: null,
-  disk: { spaceReserve: { release: nothing } },
 }
 
 export class SimulatedProcess {
   readonly world: World
+  readonly space: LimitedDisks | null
   readonly session: Session
   readonly allFiles = new Set<SimulatedFiles>()
   readonly pathsBeingReleased = new Set<string>()
@@ -46,12 +49,16 @@ export class SimulatedProcess {
   readonly toldToStop = new Set<TorrentHandle>()
   /** For each torrent, the unchecked torrents that were there when it was told to move or delete its file. */
   readonly earlierUsers = new Map<TorrentHandle, Map<TorrentHandle, string>>()
+  private readonly resources
   private lastCommit = Promise.resolve()
 
-  constructor(world: World, queue: Settings['queue'], plan: typeof nextStep) {
+  constructor(world: World, space: LimitedDisks | null, queue: Settings['queue'], plan: typeof nextStep) {
     const process = this
     this.world = world
-    const settings = { ...DEFAULT_SETTINGS, queue }
+    this.space = space
+    space?.startProcess()
+    this.resources = { ...RESOURCES, disk: { spaceReserve: space?.reserve ?? { release: nothing } } }
+    const settings = { ...DEFAULT_SETTINGS, queue, minFreeSpace: RESERVE_BYTES }
     const context = {
       log,
       now: () => Math.floor(world.clock.now()),
@@ -66,7 +73,7 @@ export class SimulatedProcess {
       },
       hooks: { has: () => true, reportProblem: nothing, stop: nothing, run: this.runHook },
       peerManager: {
-        ...RESOURCES,
+        ...this.resources,
         setGlobalRateLimits: nothing,
         transferTotals: nothing,
         startMetadataDownload: this.startMetadataDownload,
@@ -201,25 +208,43 @@ export class SimulatedProcess {
 
   /** Follows `openTorrentRun`, with a store that downloads a piece now and then. */
   private readonly openTorrent = async (options: TorrentRunOptions & { files: SimulatedFiles }) => {
-    const { world } = this
+    const { world, space } = this
     const { files, suspended } = options
+    const { infoHash } = files.owner.record
     if (suspended) suspended.hasChangedFiles = false
     if (options.onConflict === 'repair' && !options.signal!.aborted)
       world.check(files.allowedRepairs-- > 0, `${this.labelOf(files.owner)} overwrites without permission`)
     const pieces = await files.check(options, options.rehashAllFiles === true)
+    let isStarted = false
+    let writing: Promise<void> | undefined
+    const writePiece = (): void => {
+      files.writePiece()
+      store.missingPieceCount--
+      // The simulator has no peers, and this event adds a piece without one. It also clears the disk error.
+      run.handleEvent({ kind: 'reopened', have: bitfieldOf(files.entry!.pieces) })
+      if (space) run.onDiskStateChange()
+      for (const wake of run.mediaStreamWakeups) wake()
+    }
     const download = setInterval(
       () => {
         const state = world.stateOf(files.contentPath)
         if (state === 'missing') run.hasChangedFiles = true
         if (store.missingPieceCount === 0 || state === 'missing' || state === 'full') return
-        files.writePiece()
-        store.missingPieceCount--
+        if (
+          space &&
+          (!isStarted || writing || run.torrent.diskError || space.sources.get(infoHash) !== 'seed')
+        )
+          return
         run.torrent.downloadedBytes += PIECE_BYTES
-        // The simulator has no peers, and this event adds a piece without one.
-        run.handleEvent({ kind: 'reopened', have: bitfieldOf(files.entry!.pieces) })
-        for (const wake of run.mediaStreamWakeups) wake()
+        if (space === null) return writePiece()
+        // A received piece is written even if the download has to wait meanwhile.
+        const startMs = world.clock.now()
+        writing = sleep(world.random.below(1000)).then(() => {
+          space.write(this.labelOf(files.owner), files.contentPath, writePiece, startMs)
+          writing = undefined
+        })
       },
-      world.random.between(100, 3000),
+      world.random.between(100, space ? MAX_PIECE_MS : 3000),
     )
     const store = {
       have: bitfieldOf(pieces),
@@ -228,7 +253,14 @@ export class SimulatedProcess {
       checkCompletedFilesNow() {},
       doubts: { isHashing: false },
       setSkippedFiles: () => world.access(files.contentPath),
-      claimSpace: async () => {},
+      claimSpace: async (writer: object, wantedCount: number, download: SpaceRequest['download']) =>
+        space?.reserve.claim(writer, {
+          directory: files.contentPath,
+          neededBytes: wantedCount * PIECE_BYTES,
+          measure: () => space.missingBytesOf(files.owner),
+          download,
+        }),
+      whenWritten: () => writing,
       scanFilesForChanges: async () => 0,
       readStoredBytes: async (into: Uint8Array, at: number) => {
         world.check(files.isOpen, 'a stream reads from a closed store')
@@ -238,13 +270,21 @@ export class SimulatedProcess {
       },
       async close() {
         clearInterval(download)
+        if (writing) await writing
         await world.access(files.contentPath)
         files.isOpen = false
       },
     }
     suspended?.attachStore(store as never)
     const { webSeeds: _, ...withoutWebSeeds } = options
-    const run: TorrentRun = suspended ?? new TorrentRun(withoutWebSeeds, RESOURCES as never, store as never)
+    const run: TorrentRun =
+      suspended ?? new TorrentRun(withoutWebSeeds, this.resources as never, store as never)
+    if (space) {
+      const get = () => (space.sources.get(infoHash) === 'none' ? 'none' : 'unchoking')
+      Object.defineProperty(run, 'bestSource', { get, configurable: true })
+      await run.claimSpace()
+    }
+    isStarted = true
     if (suspended) run.handleEvent({ kind: 'resume' })
     return Object.assign(run, { owner: files.owner })
   }

@@ -1,6 +1,6 @@
 // One run of the session simulator. A user sends commands to torrents that share files, while the agent
 // crashes and its disks are full, slow, missing or failing. Then the faults end, and everything must come to
-// rest.
+// rest. In a second kind of run, the disks are small and some torrents have no source (space.ts).
 
 import { setImmediate as turn } from 'node:timers/promises'
 import { MemberClock } from '@skep/testing/sim/clock.ts'
@@ -12,6 +12,7 @@ import { streamableFileOf } from '../../session/stream-reader.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { CANARIES, type Canary, type CanaryName } from './canaries.ts'
 import { SimulatedProcess } from './process.ts'
+import { LimitedDisks } from './space.ts'
 import { useVirtualTimers } from './timers.ts'
 import { type SimulatedTorrent, TORRENTS, torrentOf } from './torrents.ts'
 import { DISKS, PIECES, World } from './world.ts'
@@ -23,8 +24,12 @@ const SETTLE_MS = 90_000
 const MAX_STEPS_PER_INSTANT = 1000
 
 /** Runs one seed. The result has the violated rule, or null. */
-export async function simulateSession(seed: number, canary?: CanaryName): Promise<World> {
-  const simulation = new SessionSimulation(seed, canary && CANARIES[canary])
+export async function simulateSession(
+  seed: number,
+  canary?: CanaryName,
+  hasSmallDisks = false,
+): Promise<World> {
+  const simulation = new SessionSimulation(seed, canary && CANARIES[canary], hasSmallDisks)
   using _ = useVirtualTimers(simulation.processClock)
   await simulation.run()
   return simulation.world
@@ -35,12 +40,13 @@ class SessionSimulation {
   readonly processClock: MemberClock
   private process!: SimulatedProcess
   private readonly queue
+  private readonly space: LimitedDisks | null
   private readonly canary: Canary | undefined
   /** The commands and streams of this process that have not ended. */
   private readonly pending = new Set<{ readonly name: string }>()
   private stepsAtThisInstant = 0
 
-  constructor(seed: number, canary: Canary | undefined) {
+  constructor(seed: number, canary: Canary | undefined, hasSmallDisks: boolean) {
     this.canary = canary
     this.world = new World(seed)
     const { random, clock, files } = this.world
@@ -49,6 +55,7 @@ class SessionSimulation {
     for (const content of ['film', 'song'])
       if (random.chance(0.25))
         files.set(`/a/${content}`, { content, pieces: PIECES, isUsers: true, version: 1 })
+    this.space = hasSmallDisks ? new LimitedDisks(this.world) : null
   }
 
   private plan(facts: Facts): Step {
@@ -64,19 +71,26 @@ class SessionSimulation {
   }
 
   async run(): Promise<void> {
-    const { world } = this
+    const { world, space } = this
     const { random, disks, files } = world
     const userContents = [...files.values()].map(({ content }) => content)
     await this.start()
+    if (space) world.clock.every(1000, () => space.checkProgress(this.process.session))
     for (let i = 0; i < ACTIONS; i++) {
       await this.advance(random.exponential(random.pick([20, 300, 3000])))
-      if (random.chance(0.04)) await this.restart(random.chance(0.7))
+      if (space && random.chance(0.5)) await this.competeForSpace(space)
+      else if (random.chance(0.04)) await this.restart(random.chance(0.7))
       else if (random.chance(0.08)) this.breakDisk()
       else if (random.chance(0.15)) for (const torrent of TORRENTS) this.sendCommand(torrent, true)
       else this.sendCommand(random.pick(TORRENTS), false)
     }
     world.log('the faults end')
     disks.clear()
+    if (space) {
+      await this.advance(this.queue.maxDownloads === null ? 3 * SETTLE_MS : 9 * SETTLE_MS)
+      space.endShortage()
+      await this.advance(3 * SETTLE_MS)
+    }
     await this.advance(SETTLE_MS)
     this.checkRest(false)
     // A failed move waits for the user.
@@ -85,7 +99,7 @@ class SessionSimulation {
       if (torrent.problem !== null || torrent.record.previousFolders.length > 0)
         this.track('repair', torrent.move(`/b/${this.process.labelOf(torrent)}`))
     this.track('resume all', session.resume([...session.torrents.values()]))
-    await this.advance(SETTLE_MS)
+    await this.advance(space ? 4 * SETTLE_MS : SETTLE_MS)
     this.checkRest(true)
     for (const torrent of session.torrents.values()) this.track('remove', session.remove([torrent], true))
     await this.advance(10_000)
@@ -111,7 +125,7 @@ class SessionSimulation {
   }
 
   private async start(): Promise<void> {
-    this.process = new SimulatedProcess(this.world, this.queue, (facts) => this.plan(facts))
+    this.process = new SimulatedProcess(this.world, this.space, this.queue, (facts) => this.plan(facts))
     await this.process.session.loadAndStartTorrents()
   }
 
@@ -145,6 +159,31 @@ class SessionSimulation {
     this.world.count(`disks: ${state}`)
     disks.set(disk, state)
     clock.after(random.exponential(8000), () => disks.delete(disk) && this.world.log(`${disk} works`))
+  }
+
+  /** Changes who needs space, who can use it, or who comes first. */
+  private async competeForSpace(space: LimitedDisks): Promise<void> {
+    const { world } = this
+    const { session } = this.process
+    const [target, folder] = [world.random.pick(TORRENTS), world.random.pick(FOLDERS)]
+    const torrent = session.torrents.get(target.infoHash)
+    const action = world.random.pick([
+      'source',
+      'source',
+      'top',
+      'bottom',
+      'force',
+      'upload',
+      'fill',
+      'wait',
+    ] as const)
+    if (action === 'source') space.changeSource(target.infoHash)
+    else if (action === 'upload') void space.upload(folder).catch(() => world.count('refused uploads'))
+    else if (action === 'fill') space.changeOtherFiles(folder)
+    else if (action === 'wait') await this.advance(world.random.below(60_000))
+    else if (!torrent || !world.database.has(target.infoHash)) this.sendCommand(target, true)
+    else if (action === 'force') this.track(`${target.label} force`, session.resume([torrent], true))
+    else this.track(`${target.label} ${action}`, session.scheduler.moveInQueue([torrent], action))
   }
 
   /** A command may be refused, but it must end. */

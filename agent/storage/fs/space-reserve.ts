@@ -14,6 +14,10 @@ const MAX_AUTO_BYTES = 1024 ** 3
 
 type MinFreeSpace = Settings['minFreeSpace']
 type FileSystemStats = Record<'bavail' | 'bsize' | 'blocks' | 'ffree' | 'files', number>
+type FileSystem = {
+  stat(path: string): Promise<{ dev: number }>
+  statfs(path: string): Promise<FileSystemStats>
+}
 
 export type SpaceRequest = {
   /** An existing directory on the file system. */
@@ -55,7 +59,12 @@ export class SpaceReserve {
   private readonly disks = new Map<number, Disk>()
   /** The writers that have claimed and not released, also before their disk is known. */
   private readonly writers = new Set<unknown>()
-  private readonly deviceOf = shareCalls(async (directory: string) => (await stat(directory)).dev)
+  private readonly deviceOf = shareCalls(async (directory: string) => (await this.fs.stat(directory)).dev)
+  private readonly fs: FileSystem
+
+  constructor(fs: FileSystem = { stat, statfs }) {
+    this.fs = fs
+  }
 
   /**
    * Replaces the claim of `writer`. Rejects with a `SpaceShortageError`, and ends the claim, if it does not
@@ -89,7 +98,7 @@ export class SpaceReserve {
 
   private async review(disk: Disk, directory: string): Promise<Map<unknown, SpaceShortageError>> {
     const shortages = new Map<unknown, SpaceShortageError>()
-    const estimate = await statfs(directory).finally(() => (disk.review = null))
+    const estimate = await this.fs.statfs(directory).finally(() => (disk.review = null))
     const [writers, claims] = [[...disk.claims.keys()], [...disk.claims.values()]]
     if (!findShortages(claims, estimate, this.minFreeSpace).some(Boolean)) return shortages
     const needs = await Promise.all(
@@ -98,7 +107,11 @@ export class SpaceReserve {
         neededBytes: (await claim.measure?.()) ?? claim.neededBytes,
       })),
     )
-    for (const [i, shortage] of findShortages(needs, await statfs(directory), this.minFreeSpace).entries()) {
+    for (const [i, shortage] of findShortages(
+      needs,
+      await this.fs.statfs(directory),
+      this.minFreeSpace,
+    ).entries()) {
       if (shortage === undefined) continue
       shortages.set(writers[i], shortage)
       if (disk.claims.get(writers[i]) === claims[i]) disk.claims.delete(writers[i])
