@@ -10,6 +10,7 @@ import { access } from '../storage/fs/calls.ts'
 import { hasSameSizeAndMtime } from '../storage/fs/file-state.ts'
 import { FileHandleCache } from '../storage/fs/handles.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
+import { SpaceReserve } from '../storage/fs/space-reserve.ts'
 import { FileGuard } from '../storage/guard/guard.ts'
 import { OwnershipLedger } from '../storage/guard/ledger.ts'
 import { LedgerRegistry } from '../storage/guard/registry.ts'
@@ -173,7 +174,12 @@ async function hashAllPieces(
   })
   const guard = new FileGuard(
     ledger,
-    { registry: new LedgerRegistry(), fileHandles: new FileHandleCache(1), hashPool },
+    {
+      registry: new LedgerRegistry(),
+      fileHandles: new FileHandleCache(1),
+      hashPool,
+      spaceReserve: new SpaceReserve(),
+    },
     '',
     knownStats,
   )

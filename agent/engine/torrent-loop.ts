@@ -17,7 +17,7 @@ import { sendMetadataPiece } from '../peer/extensions.ts'
 import { findPeerAt, supportsHolePunch } from '../peer/hole-punch.ts'
 import type { PeerConnection, PeerOwner, PeerRateLimiters } from '../peer/peer-connection.ts'
 import { RateLimiter, TokenBucket } from '../peer/rate-limit.ts'
-import { SpaceShortageError } from '../storage/fs/space-reserve.ts'
+import type { DownloadRank, SpaceShortageError } from '../storage/fs/space-reserve.ts'
 import { problemOf } from '../storage/guard/errors.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
 import { openStore, type StoreEvents, type StoreOptions, type TorrentStore } from '../storage/store.ts'
@@ -25,6 +25,7 @@ import { transferPeers } from '../torrent/metadata-handoff.ts'
 import { hasBit } from '../torrent/state/bitfield.ts'
 import type { Candidate, PeerNumber, TorrentEffects, TorrentEvent } from '../torrent/state/events.ts'
 import { PieceRoots } from '../torrent/state/piece-layers.ts'
+import { priorityOfPieces } from '../torrent/state/priorities.ts'
 import { Torrent } from '../torrent/state/torrent.ts'
 import { blockReceiveMode, step } from '../torrent/step.ts'
 import { HashExchange, truncateLeafHashes } from './hash-requests.ts'
@@ -55,8 +56,8 @@ export type TorrentRunOptions = StoreOptions & {
   /** Returns false for an IP address that must not be a peer. By default, every address may be one. */
   readonly admitsPeer?: (address: string) => boolean
   readonly isUnlisted?: boolean
-  /** True if the download waits while its missing pieces do not fit beside the reserve of free space. */
-  readonly claimsSpace?: boolean
+  /** If set, the download waits while its missing pieces do not fit beside the reserve of free space. */
+  readonly rankForSpace?: ((run: TorrentRun) => DownloadRank) | undefined
   readonly events: TorrentRunCallbacks
 }
 
@@ -92,9 +93,11 @@ export class TorrentRun extends Swarm implements PeerOwner {
   /** True if another program has changed or removed a file. The files must be closed and opened again. */
   hasChangedFiles = false
   private completionSaveCount = 0
-  private readonly claimsSpace: boolean
-  /** Set while the download waits for space above the reserve. */
+  private readonly rankForSpace: TorrentRunOptions['rankForSpace']
+  /** Set while the download may not write, because its claim of space does not hold. */
   spaceShortage: SpaceShortageError | null = null
+  /** True if the shortage is no problem yet: others have the space, and no peer has a wanted piece. */
+  private isShortageHidden = false
   /** The failure of a read or write that the store is retrying. */
   private storeProblem: Problem | null = null
   /** Callbacks of readers. They run when a piece is verified, and when the files close. */
@@ -130,7 +133,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.contents = options.contents
     this.events = options.events
     this.admitsPeer = options.admitsPeer ?? (() => true)
-    this.claimsSpace = options.claimsSpace ?? false
+    this.rankForSpace = options.rankForSpace
     this.store = store
     this.effects = this.createEffects()
     this.torrent = new Torrent(options.contents, store.have, Math.random, {
@@ -181,26 +184,52 @@ export class TorrentRun extends Swarm implements PeerOwner {
   async setFilePriorities(files: readonly number[] | null): Promise<void> {
     const skipped = new Set(files?.flatMap((priority, file) => (priority === 0 ? [file] : [])))
     await this.store.setSkippedFiles(skipped)
+    // The claim comes before the requests for the new files.
+    const priorities = priorityOfPieces(this.contents, files)
+    const wanted = priorities?.filter((priority, piece) => priority > 0 && !this.hasPiece(piece))
+    await this.claimSpace(wanted?.length ?? this.store.missingPieceCount)
     this.handleEvent({ kind: 'wanted', files })
   }
 
   /** Claims the space that the download still needs, and makes it wait or continue. It never rejects. */
-  async claimSpace(): Promise<void> {
-    if (!this.claimsSpace || !this.areFilesOpen) return
-    const { store, torrent } = this
-    const wantedCount = torrent.hasAllWantedPieces ? 0 : torrent.picker.missingWantedCount
-    // The writes report any other error of the disk.
-    const shortage = await store.claimSpace(this, wantedCount).then(
-      () => null,
-      (error) => (error instanceof SpaceShortageError ? error : null),
-    )
-    if (store !== this.store || !this.areFilesOpen) return
-    const before = this.spaceShortage
+  async claimSpace(
+    wantedCount = this.torrent.hasAllWantedPieces ? 0 : this.torrent.picker.missingWantedCount,
+  ): Promise<void> {
+    const { store, rankForSpace } = this
+    if (!rankForSpace || !this.areFilesOpen) return
+    // The ranking needs regular samples, also while there is enough space.
+    if (wantedCount > 0) rankForSpace(this)
+    await store
+      .claimSpace(this, wantedCount, {
+        name: this.contents.name,
+        rank: () => rankForSpace(this),
+        onReview: (shortage) => store === this.store && this.areFilesOpen && this.setSpaceShortage(shortage),
+        whenWritten: () => store.whenWritten(),
+      })
+      // `onReview` gets a shortage, and the writes report any other error of the disk.
+      .catch(() => {})
+  }
+
+  private setSpaceShortage(shortage: SpaceShortageError | null): void {
+    const [before, wasShown] = [this.spaceShortage, this.spaceShortage !== null && !this.isShortageHidden]
     this.spaceShortage = shortage
-    if (shortage?.message === before?.message) return
-    if (!shortage || !before)
-      this.events.logEvent?.(shortage ? 'disk-error' : 'disk-ready', shortage?.message)
-    this.onDiskStateChange()
+    this.isShortageHidden = shortage?.kind === 'claimed' && this.bestSource === 'none'
+    const isShown = shortage !== null && !this.isShortageHidden
+    if (isShown && !wasShown) this.events.logEvent?.('disk-error', shortage.message)
+    else if (wasShown && shortage === null) this.events.logEvent?.('disk-ready')
+    if (shortage?.message !== before?.message) this.onDiskStateChange()
+  }
+
+  /** What the best of the peers that have a wanted piece does. */
+  get bestSource(): 'none' | 'choking' | 'unchoking' {
+    const sources = [...this.torrent.peers.values()].filter(({ amInterested }) => amInterested)
+    if (sources.length === 0) return 'none'
+    return sources.every(({ peerChoking }) => peerChoking) ? 'choking' : 'unchoking'
+  }
+
+  /** Why the disk holds up the torrent, or null. */
+  get diskProblem(): Problem | null {
+    return this.isShortageHidden ? this.storeProblem : this.torrent.diskError
   }
 
   /** Stops the requests while the store has a problem or the space is short, and otherwise continues them. */
@@ -224,7 +253,6 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.stopNewConnections()
     for (const connection of [...this.connections.values()]) connection.close('the torrent stopped')
     this.webSeeds?.stop()
-    if (this.claimsSpace) this.resources.disk.spaceReserve.release(this)
     await this.closeFiles()
   }
 
@@ -237,7 +265,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     for (const changed of this.mediaStreamWakeups) changed()
     const closed = this.store.close()
     this.roots?.cancelWaiting()
-    await closed
+    await closed.finally(() => this.resources.disk.spaceReserve.release(this))
     // The store finishes the writes that have begun, but no longer reports them.
     if (!this.torrent.hasAllPieces && this.store.missingPieceCount === 0) this.events.onAllDownloaded?.()
   }
@@ -246,6 +274,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   attachStore(store: TorrentStore): void {
     this.store = store
     this.storeProblem = this.spaceShortage = null
+    this.isShortageHidden = false
     for (let piece = 0; piece < this.piecesCount; piece++)
       if (this.hasPiece(piece) && !hasBit(store.have, piece)) this.onPieceLost(piece)
     if (this.roots) this.roots.isWaitingCanceled = false

@@ -3,7 +3,7 @@
 // other. Dormant torrents are left out, so that their disks can spin down.
 
 import { sleepUnlessAborted, TaskQueues } from '@skep/runtime/concurrency.ts'
-import { requireFreeSpace } from '../storage/fs/free-space.ts'
+import { isDiskFullError, requireFreeSpace } from '../storage/fs/free-space.ts'
 import { listMountPoints, mountPointOf } from '../storage/fs/mount-points.ts'
 import type { TorrentHandle } from './torrent-handle.ts'
 
@@ -45,6 +45,21 @@ async function retryFinalMoveIfItFits(torrent: TorrentHandle, neededBytes: numbe
   )
 }
 
+/** A failed copy knows its size. The retry reports any other error of its directory. */
+async function hasSpaceToRetry(torrent: TorrentHandle): Promise<boolean> {
+  const request = {
+    directory: torrent.record.folder,
+    neededBytes: torrent.lifecycle.failure?.neededBytes ?? 0,
+  }
+  try {
+    await requireFreeSpace(diskOf(torrent), MIN_FREE_BYTES_TO_RETRY)
+    await torrent.context.peerManager.disk.spaceReserve.check(request)
+    return true
+  } catch (error) {
+    return !isDiskFullError(error as Error)
+  }
+}
+
 async function scanOnce(torrents: readonly TorrentHandle[], signal: AbortSignal): Promise<void> {
   let filesLeft = FILES_PER_SCAN
   for (const torrent of torrents)
@@ -65,11 +80,8 @@ export async function scanFilesForChanges(torrent: TorrentHandle, limit: number)
     torrent.send({ kind: 'state recovered', isVerifying: torrent.record.verifying })
   if (swarm.phase === 'running') return await swarm.run!.scanForChangedFiles(limit)
   // A suspended run keeps its last disk error, which says nothing about the check that is under way.
-  if (swarm.waitsForSpace && swarm.run === null)
-    await requireFreeSpace(diskOf(torrent), MIN_FREE_BYTES_TO_RETRY).then(
-      () => torrent.send({ kind: 'retry' }),
-      () => {},
-    )
+  if (swarm.waitsForSpace && swarm.run === null && (await hasSpaceToRetry(torrent)))
+    torrent.send({ kind: 'retry' })
   const files = lifecycle.failure?.unavailableFiles
   if (files === undefined) return 0
   const fingerprint = await torrent.fileManager!.fingerprintOf(files.paths)

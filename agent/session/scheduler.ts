@@ -11,7 +11,7 @@ import { takeTurns } from '../discovery/turns.ts'
 import type { SessionContext } from './context.ts'
 import { diskOf } from './file-scan.ts'
 import { awaitsHook, hasTemporaryPaths } from './plan/plan.ts'
-import { assignSlots, moveByOnePlace, type QueueEntry } from './policy/queue.ts'
+import { assignSlots, moveByOnePlace, type QueueEntry, queueOrderOf } from './policy/queue.ts'
 import { isCreatedHere } from './state/record.ts'
 import { awaitsFinalMove } from './status.ts'
 import type { SharedTorrentState, TorrentHandle } from './torrent-handle.ts'
@@ -21,10 +21,6 @@ type ScheduledSession = Pick<SharedTorrentState, 'settingsStore'> & {
   readonly torrents: Map<string, TorrentHandle>
   readonly indexes: Pick<SharedTorrentState, 'awake'>
   remove(torrents: readonly TorrentHandle[], data: boolean): Promise<unknown>
-}
-
-function queueOrderOf({ record }: TorrentHandle): number {
-  return record.queueOrder ?? record.addedAt
 }
 
 /** Dormant torrents take turns, so that a tick costs the same in a library of any size. */
@@ -138,7 +134,7 @@ export class TorrentScheduler {
     const entries = this.listInQueueOrder(changed && this.withActiveTorrents(changed))
     // A download that is merely too large does not hold up the smaller ones.
     const blocked = entries.filter(
-      ({ swarm }) => swarm.waitsForSpace && swarm.run?.spaceShortage?.isBelowReserve !== false,
+      ({ swarm }) => swarm.waitsForSpace && (swarm.run?.spaceShortage?.kind ?? 'full') === 'full',
     )
     const fullDisks = new Set(blocked.map(diskOf))
     const statuses = assignSlots(

@@ -125,7 +125,7 @@ export function stateOf(torrent: TorrentCondition): TorrentState {
 /** Returns why the torrent has failed or what it is waiting for, or null. */
 export function currentProblemOf(torrent: TorrentCondition): Problem | null {
   const failure = ownFailureOf(torrent) ?? torrent.lifecycle.finalMoveFailure
-  return failure?.problem ?? torrent.run?.torrent.diskError ?? null
+  return failure?.problem ?? torrent.run?.diskProblem ?? null
 }
 
 /**

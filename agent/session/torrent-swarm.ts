@@ -5,7 +5,7 @@ import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { TrackerStatus } from '../discovery/trackers/trackers.ts'
 import { DormantTorrent } from '../engine/dormant-torrent.ts'
 import type { MetadataDownload } from '../engine/metadata-loop.ts'
-import type { TorrentRun } from '../engine/torrent-loop.ts'
+import type { TorrentRun, TorrentRunOptions } from '../engine/torrent-loop.ts'
 import type { InspectOptions } from '../storage/ownership/inspect.ts'
 import type { StoreOptions } from '../storage/store.ts'
 import type { Candidate, PeerDiscoverySource } from '../torrent/state/events.ts'
@@ -20,6 +20,8 @@ import {
 } from './peer-sources.ts'
 import type { Facts, Phase } from './plan/plan.ts'
 import { TorrentActivity } from './policy/activity.ts'
+import { queueOrderOf } from './policy/queue.ts'
+import { SpaceRanking } from './policy/space-rank.ts'
 import { Recipients } from './recipients.ts'
 import { buildTorrentFile, fetchExactSource, peersInMagnetLink, type TorrentSource } from './sources.ts'
 import { failureOf, notRunningError } from './state/errors.ts'
@@ -155,10 +157,10 @@ export class TorrentSwarm {
     return this.run?.torrent.peers.size ?? this.metadataDownload?.connections.size ?? 0
   }
 
-  /** True if the torrent cannot start or continue because a disk is full. */
+  /** True if the torrent cannot start or continue for lack of disk space. */
   get waitsForSpace(): boolean {
     const { lifecycle, files, record } = this.model
-    const problem = lifecycle.failure?.problem ?? this.run?.torrent.diskError
+    const problem = lifecycle.failure?.problem ?? this.run?.diskProblem
     return files !== null && !record.paused && problem?.code === 'ENOSPC'
   }
 
@@ -413,7 +415,7 @@ export class TorrentSwarm {
       admitsPeer: (address) => this.admitsPeer(address),
       isUnlisted: this.isUnlisted,
       // A dataset claims the space for its torrents.
-      claimsSpace: !isInDataset && !record.published,
+      rankForSpace: isInDataset || record.published ? undefined : this.createSpaceRanking(),
       magnet: this.metadataDownload,
       folder: record.folder,
       filePriorities: numericFilePriorities(contents, record.files),
@@ -454,6 +456,19 @@ export class TorrentSwarm {
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     this.wasFoundComplete = hasAllPieces && this.record.completedEvent === 'waiting'
     if (this.wasFoundComplete) void model.updateRecordQuietly({ completedEvent: 'done' })
+  }
+
+  private createSpaceRanking(): TorrentRunOptions['rankForSpace'] {
+    const ranking = new SpaceRanking()
+    return ({ torrent, bestSource, spaceShortage }) =>
+      ranking.rank(this.model.context.now(), {
+        downloadedBytes: torrent.downloadedBytes,
+        hasPieces: torrent.verifiedPieceCount > 0,
+        hasSource: bestSource === 'unchoking',
+        hasSpace: spaceShortage === null,
+        isForced: this.record.forced,
+        queueOrder: queueOrderOf(this),
+      })
   }
 
   /** True if complete files would need no run. The planner then treats the torrent like a saved seed. */

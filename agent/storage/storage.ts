@@ -8,6 +8,7 @@ import { unpaddedPieceBytes } from '@skep/wire/bittorrent/contents.ts'
 import { LEAF_BYTES } from '@skep/wire/bittorrent/merkle.ts'
 import { countSetBits, hasBit, setBit } from '../torrent/state/bitfield.ts'
 import type { MemorySlab } from './fs/memory.ts'
+import type { Download } from './fs/space-reserve.ts'
 import { FileChangedError, problemOf } from './guard/errors.ts'
 import type { PieceVerifier } from './io/digest.ts'
 import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
@@ -296,12 +297,18 @@ export class TorrentStore implements MemoryConsumer {
   }
 
   /** Claims the space of the missing pieces, of which `wantedCount` are wanted. See `SpaceReserve.claim`. */
-  claimSpace(writer: object, wantedCount: number): Promise<void> {
+  claimSpace(writer: object, wantedCount: number, download: Download): Promise<void> {
     return this.disk.spaceReserve.claim(writer, {
       directory: this.fileSet.fileGuard.ledger.root,
       neededBytes: wantedCount * this.pieceLengthBytes,
       measure: () => measureNeededBytes(this.fileSet, this.have),
+      download,
     })
+  }
+
+  /** Resolves when the pieces that were completely received are written. */
+  whenWritten(): Promise<void> {
+    return this.pieceBuffers.whenIdle()
   }
 
   /** Checks up to `limit` files for changes by other programs, and returns how many it checked. */

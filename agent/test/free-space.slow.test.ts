@@ -1,8 +1,9 @@
 // Tests the reserve of free space on small file systems that fill and are freed. Requires root.
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
-import { readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
@@ -19,7 +20,7 @@ async function startOnSmallDisk(t: TestContext, config: Partial<AgentConfig> = {
   const { path } = mountExt4(t, 32)
   const freeBytes = () => statfsSync(path).bavail * statfsSync(path).bsize
   const minFreeSpace = freeBytes() - 10 * MIB
-  const restart = () => f.restartAgent({ downloadDir: path, minFreeSpace, ...config })
+  const restart = (more = config) => f.restartAgent({ downloadDir: path, minFreeSpace, ...more })
   await restart()
   return {
     f,
@@ -27,6 +28,12 @@ async function startOnSmallDisk(t: TestContext, config: Partial<AgentConfig> = {
     restart,
     fill: (mebibytes: number) => writeFileSync(join(path, 'filler'), Buffer.alloc(mebibytes * MIB)),
     free: () => rmSync(join(path, 'filler')),
+    /** Keeps a download active without completing it. */
+    async startSlowly(torrent: TestTorrent): Promise<void> {
+      await f.client.request({ command: 'limit', torrents: [torrent.infoHash], down: 16 * 1024 })
+      await f.connectSeeder(torrent)
+      await f.waitForState(torrent, ({ downloadedBytes }) => downloadedBytes > 0)
+    },
     async assertWaits(torrent: TestTorrent, reason: RegExp): Promise<TorrentRow> {
       const row = await f.waitForState(torrent, ({ problemCode }) => problemCode === 'ENOSPC')
       t.diagnostic(`${row.name} at ${Math.round(100 * row.progress)}%: ${row.problem}`)
@@ -61,20 +68,67 @@ describe('the reserve of free space', { ...NEEDS_ROOT, concurrency: true }, () =
   })
 
   test('counts what earlier downloads need, for downloads and uploads', async (t) => {
-    const { f, path, assertWaits } = await startOnSmallDisk(t)
+    const { f, path, startSlowly, assertWaits } = await startOnSmallDisk(t)
     const [first, second] = [torrentOf('first', 6), torrentOf('second', 6)]
-    for (const torrent of [first, second]) await f.addAndCheck(torrent)
+    await f.addAndCheck(first)
+    await startSlowly(first)
+    await f.addAndCheck(second)
     await f.connectSeeder(second)
-    await assertWaits(second, /what other transfers still need/)
+    await assertWaits(second, /^another transfer comes first.*still need, such as "first"/)
     const upload = { command: 'upload', name: 'photo', totalBytes: 6 * MIB, data: 'AAAA' } as const
     await assert.rejects(f.client.request(upload), /what other transfers still need/)
-    assert.deepEqual(readdirSync(path), ['lost+found'])
+    assert.deepEqual(
+      readdirSync(path).filter((name) => name !== 'first'),
+      ['lost+found'],
+    )
     await f.runAndWaitForCheck('pause', first)
     await f.assertComplete(second)
     await f.client.request({ ...upload, totalBytes: 3 * MIB })
     const third = torrentOf('third', 2)
     await f.addAndCheck(third)
+    await f.connectSeeder(third)
     await assertWaits(third, /what other transfers still need/)
+  })
+
+  test('gives the space of a dead torrent to a later download, and stops it when it revives', async (t) => {
+    const { f, assertWaits } = await startOnSmallDisk(t)
+    const [dead, idle, live] = [torrentOf('dead', 9), torrentOf('idle', 9), torrentOf('live', 3)]
+    for (const torrent of [dead, idle]) assert.equal((await f.addAndCheck(torrent)).problem, null)
+    await f.addAndDownload(live)
+    await f.connectSeeder(dead)
+    await f.waitForState(dead, ({ peers }) => peers === 1)
+    assert.equal((await assertWaits(dead, /^not enough disk space/)).progress, 0)
+    await f.removeWithData(live)
+    await f.assertComplete(dead)
+  })
+
+  test('gives the space to the download that the user forces or moves up', async (t) => {
+    const { f, startSlowly, assertWaits } = await startOnSmallDisk(t)
+    const [first, second] = [torrentOf('first', 6), torrentOf('second', 6)]
+    for (const torrent of [first, second]) await f.addAndCheck(torrent)
+    await startSlowly(second)
+    await startSlowly(first)
+    await assertWaits(second, /such as "first"/)
+    await f.client.request({ command: 'queue', torrents: [second.infoHash], to: 'top' })
+    await assertWaits(first, /such as "second"/)
+    await f.client.request({ command: 'resume', torrents: [first.infoHash], force: true })
+    await assertWaits(second, /such as "first"/)
+  })
+
+  test('claims the largest file for a move between two mounts of one disk', async (t) => {
+    const { f, path, restart, fill, free, assertWaits } = await startOnSmallDisk(t)
+    const [source, incompleteDir] = [join(path, 'incomplete'), join(f.baseDir, 'incomplete')]
+    for (const directory of [source, incompleteDir]) mkdirSync(directory)
+    execFileSync('mount', ['--bind', source, incompleteDir])
+    f.unmount = () => void execFileSync('umount', ['-l', incompleteDir])
+    await restart({ incompleteDir })
+    fill(3)
+    const album = testTorrent('album', { a: randomBytes(3 * MIB), b: randomBytes(3 * MIB) })
+    await f.addAndDownload(album)
+    await assertWaits(album, /cannot leave the incomplete directory.*3\.0 MiB do not fit/)
+    free()
+    await f.waitForState(album, ({ folder }) => folder === path)
+    await f.assertComplete(album)
   })
 
   test('lets a queued download pass one that is too large, which starts with a lower setting', async (t) => {
@@ -86,7 +140,7 @@ describe('the reserve of free space', { ...NEEDS_ROOT, concurrency: true }, () =
     await f.connectSeeder(large)
     await f.waitForState(small, 'downloading')
     await f.fetchFromSeeder(small)
-    await assertWaits(large, /11\.0 MiB do not fit/)
+    await assertWaits(large, /^not enough disk space: 11\.0 MiB do not fit/)
     await f.client.request({ command: 'settings', minFreeSpace: '5%' })
     await f.assertComplete(large)
   })

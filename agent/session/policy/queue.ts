@@ -25,6 +25,11 @@ export type QueueStatus = {
 
 export const NOT_IN_QUEUE: QueueStatus = { isQueued: false, position: null }
 
+/** Returns a torrent's sort key in the queue. */
+export function queueOrderOf({ record }: { record: { queueOrder: number | null; addedAt: number } }): number {
+  return record.queueOrder ?? record.addedAt
+}
+
 /** Returns the status of each entry. The entries are in queue order, and the first ones get the slots. */
 export function assignSlots(entries: readonly QueueEntry[], settings: Settings['queue']): QueueStatus[] {
   const downloads = { limit: settings.maxDownloads, count: 0, usedSlots: 0 }

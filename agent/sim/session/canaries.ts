@@ -7,6 +7,7 @@ export type Canary = {
   readonly description: string
   /** The violation that reveals the bug. */
   readonly symptom: RegExp
+  readonly needsSmallDisks?: true
   plant(step: Step, facts: Facts, torrent: TorrentHandle): Step
 }
 
@@ -76,6 +77,24 @@ export const CANARIES = {
     symptom: /counter falls/,
     plant(step, _, { context, record }) {
       if (step === 'close files') context.recordStore.saveProgress(record.infoHash, record).catch(() => {})
+      return step
+    },
+  },
+  'dead-torrents-hold-space': {
+    description: 'claims of space follow the order of the calls',
+    symptom: /has a seed and fits/,
+    needsSmallDisks: true,
+    plant(step, _, { swarm: { run } }) {
+      if (run) Reflect.set(run, 'rankForSpace', () => ({ isStalled: false, order: [] }))
+      return step
+    },
+  },
+  'writes-without-space': {
+    description: 'a download continues after it has lost its claim',
+    symptom: /leaves only/,
+    needsSmallDisks: true,
+    plant(step, _, { swarm: { run } }) {
+      if (run) Reflect.set(run, 'onDiskStateChange', () => {})
       return step
     },
   },

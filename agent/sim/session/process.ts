@@ -20,7 +20,7 @@ import type { KnownMetadata } from '../../session/torrent-files.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import type { TorrentModel } from '../../session/torrent-model.ts'
 import { StateError } from '../../storage/database/errors.ts'
-import type { SpaceRequest } from '../../storage/fs/space-reserve.ts'
+import { type SpaceRequest, SpaceReserve } from '../../storage/fs/space-reserve.ts'
 import { bitfieldOf, SimulatedFiles } from './files.ts'
 import { type LimitedDisks, MAX_PIECE_MS, RESERVE_BYTES } from './space.ts'
 import { dataOf, PIECE_BYTES, torrentOf } from './torrents.ts'
@@ -57,7 +57,7 @@ export class SimulatedProcess {
     this.world = world
     this.space = space
     space?.startProcess()
-    this.resources = { ...RESOURCES, disk: { spaceReserve: space?.reserve ?? { release: nothing } } }
+    this.resources = { ...RESOURCES, disk: { spaceReserve: space?.reserve ?? new SpaceReserve() } }
     const settings = { ...DEFAULT_SETTINGS, queue, minFreeSpace: RESERVE_BYTES }
     const context = {
       log,
@@ -260,7 +260,7 @@ export class SimulatedProcess {
           measure: () => space.missingBytesOf(files.owner),
           download,
         }),
-      whenWritten: () => writing,
+      whenWritten: async () => await writing,
       scanFilesForChanges: async () => 0,
       readStoredBytes: async (into: Uint8Array, at: number) => {
         world.check(files.isOpen, 'a stream reads from a closed store')

@@ -16,6 +16,11 @@ for (const [seed, behavior] of [
 ] as const)
   test(behavior, async () => assert.equal((await simulateSession(seed)).violation, null))
 
+test('downloads, uploads and moves share small disks', async () => {
+  for (let seed = 1; seed <= 15; seed++)
+    assert.equal((await simulateSession(seed, undefined, true)).violation, null, `seed ${seed}`)
+})
+
 test('a seed determines its run', async () => {
   assert.deepEqual((await simulateSession(7)).trace, (await simulateSession(7)).trace)
 })

@@ -55,7 +55,7 @@ class SessionSimulation {
     for (const content of ['film', 'song'])
       if (random.chance(0.25))
         files.set(`/a/${content}`, { content, pieces: PIECES, isUsers: true, version: 1 })
-    this.space = hasSmallDisks ? new LimitedDisks(this.world) : null
+    this.space = hasSmallDisks || canary?.needsSmallDisks ? new LimitedDisks(this.world) : null
   }
 
   private plan(facts: Facts): Step {

@@ -132,7 +132,7 @@ export class LimitedDisks {
 
   missingBytesOf({ record, fileManager }: TorrentHandle): number {
     const content = contentOf(record.infoHash)
-    const file = this.world.files.get(fileManager!.contentPath)
+    const file = this.world.files.get(fileManager!.contentPath!)
     const isPlaced = fileManager!.ledger.hasFinalPaths && file?.content === content
     return PIECES * this.pieceBytes.get(content)! - (isPlaced ? this.bytesOf(file) : 0)
   }

@@ -1,6 +1,6 @@
 // The free space of file systems: a cached value for status reports, and checks before writing.
 
-import { statfs } from './calls.ts'
+import { stat, statfs } from './calls.ts'
 
 /** Minimum interval between refreshes, in milliseconds. */
 const MIN_REFRESH_INTERVAL_MS = 2000
@@ -49,6 +49,11 @@ export class FreeSpaceMonitor {
 export async function freeBytesIn(directory: string): Promise<number> {
   const { bavail, bsize, blocks } = await statfs(directory)
   return blocks > 0 ? bavail * bsize : Infinity
+}
+
+/** Returns the disk space of a file, which is less than its size if it is sparse. */
+export async function allocatedBytesOf(path: string): Promise<number> {
+  return STAT_BLOCK_BYTES * (await stat(path)).blocks
 }
 
 /** Rejects with `ENOSPC` if the file system of `directory` has less than `neededBytes` of free space. */

@@ -18,8 +18,10 @@ import {
   statRegularFile,
 } from '../fs/file-state.ts'
 import { CREATE_FLAGS, type FileData, READ_FLAGS, WRITE_FLAGS } from '../fs/file-tasks.ts'
+import { allocatedBytesOf } from '../fs/free-space.ts'
 import type { FileHandleCache } from '../fs/handles.ts'
 import { PerDisk } from '../fs/mount-points.ts'
+import { CopyClaim, type SpaceReserve } from '../fs/space-reserve.ts'
 import type { HashPool } from '../io/hashing/pool.ts'
 import { FileChangedError } from './errors.ts'
 import { isWritableRole, type OwnershipLedger } from './ledger.ts'
@@ -81,6 +83,7 @@ export class FileGuard {
   private readonly registry: LedgerRegistry
   private readonly fileHandles: FileHandleCache
   private readonly hashPool: HashPool
+  private readonly spaceReserve: SpaceReserve
   private readonly rootId: string
   private readonly pathManager: TorrentPathManager
   private readonly guardId = ++lastGuardId
@@ -100,7 +103,12 @@ export class FileGuard {
    */
   constructor(
     ledger: OwnershipLedger,
-    resources: { registry: LedgerRegistry; fileHandles: FileHandleCache; hashPool: HashPool },
+    resources: {
+      registry: LedgerRegistry
+      fileHandles: FileHandleCache
+      hashPool: HashPool
+      spaceReserve: SpaceReserve
+    },
     rootId: string,
     knownStats: readonly (FileStatSnapshot | null)[],
   ) {
@@ -108,6 +116,7 @@ export class FileGuard {
     this.registry = resources.registry
     this.fileHandles = resources.fileHandles
     this.hashPool = resources.hashPool
+    this.spaceReserve = resources.spaceReserve
     this.rootId = rootId
     this.knownStats = [...knownStats]
     this.pathManager = new TorrentPathManager(ledger, resources.registry)
@@ -510,10 +519,17 @@ export class FileGuard {
   private async copyFileBeforeWriting(file: number, lengthBytes: number): Promise<void> {
     const { ledger, pathManager } = this
     const before = ledger.pathOf(file)
+    using claim = new CopyClaim(this.spaceReserve, ledger.root)
+    if (lengthBytes > 0) await claim.renew(await allocatedBytesOf(before))
     const target = await pathManager.reserveUnusedPath(file, ledger.files[file]!)
     await pathManager.createDirectories(target)
     const ranges = [{ from: 0, to: lengthBytes }]
-    await copyFile(ledger, file, target, { role: 'created', ranges, signal: this.copyAbortController.signal })
+    await copyFile(ledger, file, target, {
+      role: 'created',
+      ranges,
+      claim,
+      signal: this.copyAbortController.signal,
+    })
     this.knownStats[file] = await statRegularFile(ledger.pathOf(file))
     await this.closeFileHandle(file)
     this.onFileNameConflict(before, ledger.pathOf(file))

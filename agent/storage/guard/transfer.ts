@@ -14,6 +14,7 @@ import {
   sizeAndMtimeOf,
   statRegularFile,
 } from '../fs/file-state.ts'
+import type { CopyClaim } from '../fs/space-reserve.ts'
 import {
   type FileLocation,
   type FileRecord,
@@ -34,6 +35,7 @@ export type CopyOptions = {
   /** The byte ranges to copy. If omitted, the whole file is copied with its permissions and mtime. */
   readonly ranges?: readonly ByteRange[]
   readonly deleteSource?: boolean
+  readonly claim: CopyClaim
   readonly signal: AbortSignal
   readonly onBytesCopied?: (count: number) => void
 }
@@ -213,9 +215,11 @@ async function copyRange(
     options.signal.throwIfAborted()
     const { bytesRead } = await source.read(buffer, 0, Math.min(buffer.length, range.to - at), at)
     if (bytesRead === 0) return
-    if (buffer.compare(ZERO_CHUNK, 0, bytesRead, 0, bytesRead) !== 0)
+    if (buffer.compare(ZERO_CHUNK, 0, bytesRead, 0, bytesRead) !== 0) {
+      await options.claim.beforeWrite(bytesRead)
       for (let done = 0; done < bytesRead; )
         done += (await copy.write(buffer, done, bytesRead - done, at + done)).bytesWritten
+    }
     at += bytesRead
     options.onBytesCopied?.(bytesRead)
   }

@@ -139,7 +139,8 @@ export class TorrentFileSet {
         return existing.subarray(0, bytesRead).equals(Buffer.concat(views))
       },
       writeToFile: async (handle) => {
-        if (views.length > 0) await this.preallocateFile(file, handle)
+        // A file that is restored from the parts file has not claimed its space yet.
+        if (views.length > 0 && !this.skippedFiles.has(file)) await this.preallocateFile(file, handle)
         await readOrWriteFully(handle, 'writev', views, at)
         this.recentlyWrittenFiles.add(file)
       },

@@ -1,8 +1,7 @@
 // Measures the disk space that a download still needs.
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
-import { stat } from '../fs/calls.ts'
-import { STAT_BLOCK_BYTES } from '../fs/free-space.ts'
+import { allocatedBytesOf } from '../fs/free-space.ts'
 import type { TorrentFileSet } from './file-set.ts'
 
 /** Smaller files count as unallocated, which saves a system call for each. */
@@ -25,8 +24,8 @@ export async function measureNeededBytes(
       if (!hasBit(have, piece))
         missingBytes += layout.partInFile(file, piece * pieceLengthBytes, pieceLengthBytes).lengthBytes
     if (missingBytes > 0 && lengthBytes >= MIN_MEASURED_FILE_BYTES && ledger.files[file]!.role !== 'none') {
-      const { blocks } = await stat(ledger.pathOf(file)).catch(() => ({ blocks: 0 }))
-      missingBytes = Math.min(missingBytes, Math.max(0, lengthBytes - blocks * STAT_BLOCK_BYTES))
+      const allocatedBytes = await allocatedBytesOf(ledger.pathOf(file)).catch(() => 0)
+      missingBytes = Math.min(missingBytes, Math.max(0, lengthBytes - allocatedBytes))
     }
     neededBytes += missingBytes
   }

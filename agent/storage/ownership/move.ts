@@ -18,10 +18,11 @@ import {
   sameInode,
   statRegularFile,
 } from '../fs/file-state.ts'
-import { STAT_BLOCK_BYTES } from '../fs/free-space.ts'
+import { allocatedBytesOf } from '../fs/free-space.ts'
 import { mountPointOf } from '../fs/mount-points.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { adaptPathsToRules, NUMBER_SUFFIXES, sanitizeFileName } from '../fs/names.ts'
+import { CopyClaim } from '../fs/space-reserve.ts'
 import { type FileLocation, fullPath } from '../guard/ledger.ts'
 import { isWritablePath, TorrentPathManager } from '../guard/paths.ts'
 import {
@@ -31,6 +32,7 @@ import {
   type TorrentUsingFile,
 } from '../guard/registry.ts'
 import {
+  type CopyOptions,
   copyFile,
   filesHaveSameBytes,
   recoverInterruptedTransfers,
@@ -233,7 +235,12 @@ async function relocateFiles(
         : step,
   )
   const transfers = new Set(steps.filter(({ action }) => action === 'move' || action === 'duplicate'))
-  if (transfers.size > 0) await throwIfTargetLacksSpace(data, inspection, transfers, root)
+  using claim = new CopyClaim(data.disk.spaceReserve, root)
+  const neededBytes = await estimateNeededBytes(data, inspection, [...transfers], root)
+  await claim.renew(neededBytes.values().reduce((a, b) => Math.max(a, b), 0)).catch((error: Error) => {
+    error.message = `cannot move to ${root}: ${error.message}`
+    throw error
+  })
   const previousRoot = ledger.root
   ledger.setDownloadDir(root)
   for (const { file, target } of transfers) ledger.updateFileRecord(file, { transfer: target })
@@ -269,7 +276,13 @@ async function relocateFiles(
       data.signal.throwIfAborted()
       if (transfers.has(step)) {
         await paths.createDirectories(step.target)
-        const copied = await transferFile(data, inspection, step, onBytesCopied)
+        const copied = await transferFile(
+          data,
+          inspection,
+          step,
+          { claim, onBytesCopied },
+          neededBytes.get(file),
+        )
         if (copied && isFileComplete(data, inspection, file)) unverifiedFiles.add(file)
       } else reason = await switchToTarget(data, inspection, paths, step)
       if (reason) kept.push({ path: fullPath(sources[file]!), reason })
@@ -438,23 +451,32 @@ async function canDeleteDuplicateSource(
     )
 }
 
-/** Throws if the target is not writable, or ENOSPC if the files from other file systems do not fit. */
-async function throwIfTargetLacksSpace(
-  { ledger, disk }: TorrentFilesContext,
-  { fileStats }: FileInspectionResult,
-  transfers: Iterable<FileMoveStep>,
+/**
+ * Returns, for each file that must be copied, the free space that the move needs from that file on. Throws if
+ * the target is not writable.
+ */
+async function estimateNeededBytes(
+  data: TorrentFilesContext,
+  inspection: FileInspectionResult,
+  transfers: readonly FileMoveStep[],
   root: string,
-): Promise<void> {
+): Promise<Map<number, number>> {
+  const needs = new Map<number, number>()
+  if (transfers.length === 0) return needs
   await access(root, constants.W_OK)
   const { dev } = await stat(root, { bigint: true })
   let neededBytes = 0
-  for (const { file } of transfers)
-    if (fileStats[file]!.device !== dev)
-      neededBytes += STAT_BLOCK_BYTES * (await stat(ledger.pathOf(file))).blocks
-  await disk.spaceReserve.check({ directory: root, neededBytes }).catch((error: Error) => {
-    error.message = `cannot move to ${root}: ${error.message}`
-    throw error
-  })
+  for (const { file, action } of transfers.toReversed()) {
+    const [path, { device, hardLinkCount }] = [data.ledger.pathOf(file), inspection.fileStats[file]!]
+    // Two mounts of one file system, as in a container, allow neither a rename nor a hard link between them.
+    const isSameMount = device === dev && mountPointOf(path) === mountPointOf(root)
+    if (isSameMount && (action === 'move' || isFileComplete(data, inspection, file))) continue
+    const bytes = await allocatedBytesOf(path)
+    const freesSource = device === dev && action === 'move' && hardLinkCount === 1n
+    neededBytes = freesSource ? Math.max(neededBytes, bytes) : neededBytes + bytes
+    needs.set(file, neededBytes)
+  }
+  return needs
 }
 
 function isFileComplete(
@@ -520,7 +542,8 @@ async function transferFile(
   data: TorrentFilesContext,
   inspection: FileInspectionResult,
   { file, target, action, users }: FileMoveStep,
-  onBytesCopied: (count: number) => void,
+  options: Pick<CopyOptions, 'claim' | 'onBytesCopied'>,
+  neededBytes = 0,
 ): Promise<boolean> {
   const { ledger } = data
   const state = inspection.fileStats[file]!
@@ -543,12 +566,14 @@ async function transferFile(
   }
   const done =
     (action === 'move' || mayLink) && (await tryRenameOrLink(ledger, file, target, action !== 'move'))
-  if (!done)
-    await copyFile(ledger, file, target, {
-      role: isInherited ? 'created' : record.role,
-      deleteSource: action === 'move',
-      signal: data.signal,
-      onBytesCopied,
-    })
-  return !done
+  if (done) return false
+  // Some copies cannot be foreseen, such as those on a file system without hard links.
+  await options.claim.renew(Math.max(neededBytes, await allocatedBytesOf(ledger.pathOf(file))))
+  await copyFile(ledger, file, target, {
+    ...options,
+    role: isInherited ? 'created' : record.role,
+    deleteSource: action === 'move',
+    signal: data.signal,
+  })
+  return true
 }

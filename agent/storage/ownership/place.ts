@@ -19,6 +19,7 @@ import {
 } from '../fs/file-state.ts'
 import { detectFileNameRules } from '../fs/name-rules.ts'
 import { pathsAsInTorrent, sanitizedFilePaths, withNumberSuffix } from '../fs/names.ts'
+import { CopyClaim } from '../fs/space-reserve.ts'
 import { DataUnavailableError } from '../guard/errors.ts'
 import { openIfStatAccepted } from '../guard/guard.ts'
 import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
@@ -392,7 +393,9 @@ export async function copyVerifiedPiecesToNewPath(
   let copiedBytes = 0
   const onBytesCopied = (count: number): void => progress((copiedBytes += count), lengthBytes)
   await new TorrentPathManager(ledger, disk.registry).createDirectories(target)
-  await copyFile(ledger, file, target, { role: 'created', ranges, signal, onBytesCopied })
+  using claim = new CopyClaim(disk.spaceReserve, target.root)
+  await claim.renew(ranges.reduce((sum, { from, to }) => sum + to - from, 0))
+  await copyFile(ledger, file, target, { role: 'created', ranges, claim, signal, onBytesCopied })
   return await statRegularFile(ledger.pathOf(file))
 }
 
