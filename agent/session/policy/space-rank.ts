@@ -1,5 +1,5 @@
-// Ranks a download among those that compete for disk space (agent/storage/fs/space-reserve.ts). The time is an
-// argument.
+// Ranks a download among those that compete for disk space (agent/storage/fs/space-reserve.ts). The time is
+// an argument.
 //
 // A download that waits for space receives nothing, so a peer that unchokes it counts as progress, until the
 // download has had the space and still received nothing.

@@ -82,7 +82,7 @@ export const CANARIES = {
   },
   'dead-torrents-hold-space': {
     description: 'claims of space follow the order of the calls',
-    symptom: /has a seed and fits/,
+    symptom: /has a seed and fits|waits for a later download/,
     needsSmallDisks: true,
     plant(step, _, { swarm: { run } }) {
       if (run) Reflect.set(run, 'rankForSpace', () => ({ isStalled: false, order: [] }))

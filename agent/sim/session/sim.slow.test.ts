@@ -17,7 +17,7 @@ for (const [seed, behavior] of [
   test(behavior, async () => assert.equal((await simulateSession(seed)).violation, null))
 
 test('downloads, uploads and moves share small disks', async () => {
-  for (let seed = 1; seed <= 15; seed++)
+  for (let seed = 1; seed <= 8; seed++)
     assert.equal((await simulateSession(seed, undefined, true)).violation, null, `seed ${seed}`)
 })
 

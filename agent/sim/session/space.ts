@@ -1,5 +1,6 @@
-// Disks of limited size for the session simulator, and the sources of its downloads. The reserve of free space
-// is the real code. This model writes where it is allowed to, and checks the rules that the reserve must keep.
+// Disks of limited size for the session simulator, and the sources of its downloads. The reserve of free
+// space is the real code. This model writes where it is allowed to, and checks the rules that the reserve
+// must keep.
 
 import type { Session } from '../../session/session.ts'
 import type { TorrentHandle } from '../../session/torrent-handle.ts'

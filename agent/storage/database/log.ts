@@ -1,5 +1,5 @@
-// Finds out whether a write-ahead log belongs to the database beside it. SQLite applies any log that it finds,
-// such as the one that a copy of the running agent's directory has left beside a later copy.
+// Finds out whether a write-ahead log belongs to the database beside it. SQLite applies any log that it
+// finds, such as the one that a copy of the running agent's directory has left beside a later copy.
 //
 // Each transaction writes the row `commit`, so the log shows which states it has passed through. SQLite reads
 // only the last one. The format is described at https://sqlite.org/fileformat2.html.
@@ -58,7 +58,9 @@ function compareWithMainFile(path: string, rows: readonly CommitRow[]): Origin |
   }
 }
 
-/** Returns the rows `commit` in the frames that SQLite would apply: the intact ones, up to the last commit. */
+/**
+ * Returns the rows `commit` in the frames that SQLite would apply: the intact ones, up to the last commit.
+ */
 function readCommitRows(logPath: string): CommitRow[] {
   const [header, frame] = [Buffer.alloc(HEADER_BYTES), Buffer.alloc(FRAME_HEADER_BYTES + PAGE_BYTES)]
   const page = frame.subarray(FRAME_HEADER_BYTES)

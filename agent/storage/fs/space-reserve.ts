@@ -1,6 +1,6 @@
 // The reserve of free space. Each writer claims the bytes that it has yet to write. A claim holds if it fits
-// on its file system beside the reserve and the claims before it. Writers renew their claims while they write,
-// because other programs use the disk too.
+// on its file system beside the reserve and the claims before it. Writers renew their claims while they
+// write, because other programs use the disk too.
 //
 // A download can wait, but an upload or a copy fails without space. So the order is:
 //
@@ -108,9 +108,9 @@ export class SpaceReserve {
   }
 
   /**
-   * Replaces the claim of `writer`. Rejects with a `SpaceShortageError` if it does not fit, which ends the claim
-   * unless its download can run. Rejects with the system's error if the directory is inaccessible. A claim of 0
-   * always succeeds.
+   * Replaces the claim of `writer`. Rejects with a `SpaceShortageError` if it does not fit, which ends the
+   * claim unless its download can run. Rejects with the system's error if the directory is inaccessible. A
+   * claim of 0 always succeeds.
    */
   async claim(writer: unknown, request: SpaceRequest): Promise<void> {
     const { directory, neededBytes, download } = request

@@ -22,7 +22,9 @@ export type FileDeletionResult = {
 }
 
 export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths' | 'contentLayout' | 'published'> & {
-  /** Also delete files that the agent did not create, if the torrent has used them and they pass their hashes. */
+  /**
+   * Also delete files that the agent did not create, if the torrent has used them and they pass their hashes.
+   */
   readonly includePreexistingFiles: boolean
 }
 
