@@ -75,7 +75,7 @@ function readCommitRows(logPath: string): CommitRow[] {
       sum = addToChecksum(addToChecksum(sum, frame.subarray(0, 8), isBigEndian), page, isBigEndian)
       const hasSalt = frame.subarray(8, 16).equals(header.subarray(16, 24))
       if (!hasSalt || sum[0] !== frame.readUInt32BE(16) || sum[1] !== frame.readUInt32BE(20)) break
-      // The page may have been damaged before it was logged.
+      // A database page can be damaged before it is logged.
       attempt(() => rows.push(...commitRowsIn(page)))
       // Only the last frame of a transaction has the size of the database.
       if (frame.readUInt32BE(4) > 0) committedCount = rows.length
