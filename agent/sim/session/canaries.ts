@@ -81,11 +81,12 @@ export const CANARIES = {
     },
   },
   'dead-torrents-hold-space': {
-    description: 'claims of space follow the order of the calls',
+    description: 'a dead torrent holds space against one that can run',
     symptom: /has a seed and fits|waits for a later download/,
     needsSmallDisks: true,
     plant(step, _, { swarm: { run } }) {
-      if (run) Reflect.set(run, 'rankForSpace', () => ({ isStalled: false, order: [] }))
+      const rank = () => ({ isStalled: false, order: [Number(run!.bestSource !== 'none')] })
+      if (run) Reflect.set(run, 'rankForSpace', rank)
       return step
     },
   },
