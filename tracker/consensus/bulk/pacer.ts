@@ -1,6 +1,6 @@
-// Makes a replica's snapshots, backlogs, backups and migrations yield to Raft's messages. They take turns to send small
-// pieces at one shared rate (rate.ts). Meanwhile, the pacer pings the other members, because their probes are
-// too rare to show a queue in time.
+// Makes a replica's snapshots, backlogs, backups and migrations yield to Raft's messages. They take turns to
+// send small pieces at one shared rate (rate.ts). Meanwhile, the pacer pings the other members, because their
+// probes are too rare to show a queue in time.
 
 import { transferProgress } from './progress.ts'
 import {
