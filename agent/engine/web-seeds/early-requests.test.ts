@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
-import { EarlyRequests } from './early-requests.ts'
+import { EarlyRequestLimit, EarlyRequests } from './early-requests.ts'
 
 const LARGE_FILE = 10
 const contents = {
@@ -13,7 +13,7 @@ const contents = {
 test('the web seeds of a server share its early requests, which end at a large file', () => {
   const open = new Set<string>()
   const [a, b] = ['a', 'b'].map((name) => {
-    const options = { url: `http://early.test/${name}`, contents, earlyRequestLimit: { count: 5 } }
+    const options = { url: `http://early.test/${name}`, contents, earlyRequestLimit: new EarlyRequestLimit() }
     return new EarlyRequests(options, async ({ fileIndex }, signal) => {
       open.add(name + fileIndex)
       signal.onabort = () => open.delete(name + fileIndex)

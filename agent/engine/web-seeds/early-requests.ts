@@ -5,15 +5,27 @@ import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { FileRange } from '../../storage/fs/layout.ts'
 
 /** With the response that is being read, this makes six connections, as in a browser. */
-export const MAX_EARLY_REQUESTS = 5
+const MAX_EARLY_REQUESTS = 5
 /** A larger file takes longer than its round trip. */
 const MAX_SMALL_FILE_BYTES = 1024 * 1024
+/** The cause of a lower limit may have been a passing fault, so the limit ends after this time. */
+const LOWER_LIMIT_MS = 120_000
 
 /** All web seeds and torrents share a server's limit. */
 const countsByOrigin = new Map<string, number>()
 
 /** How many early requests a server gets. It outlasts a session. */
-export type EarlyRequestLimit = { count: number }
+export class EarlyRequestLimit {
+  private lowered = { count: 0, untilMs: 0 }
+
+  get count(): number {
+    return performance.now() < this.lowered.untilMs ? this.lowered.count : MAX_EARLY_REQUESTS
+  }
+
+  lowerTo(count: number, durationMs = LOWER_LIMIT_MS): void {
+    this.lowered = { count, untilMs: performance.now() + durationMs }
+  }
+}
 
 type EarlyRequest<Response> = {
   readonly from: number
@@ -42,9 +54,9 @@ export class EarlyRequests<Response> {
     return this.requestsByFile.size
   }
 
-  /** Returns the response that begins at this offset of the file, if it was requested. */
-  take(file: number, from: number): Promise<Response> | undefined {
-    return this.requestsByFile.get(file)?.from === from ? this.remove(file).response : undefined
+  /** Returns the request that begins at this offset of the file, if there is one. */
+  take(file: number, from: number): EarlyRequest<Response> | undefined {
+    return this.requestsByFile.get(file)?.from === from ? this.remove(file) : undefined
   }
 
   /** Requests the small files among `upcoming` that follow the file `current`, and cancels other requests. */

@@ -31,8 +31,14 @@ const SERVER_SILENCE_TIMEOUT_MS = 30_000
 const SERVER_BUSY_STATUSES = [408, 429, 503]
 /** HTTP statuses that are not how a server rejects too many connections. */
 const FILE_MISSING_STATUSES = [404, 409, 410, 416]
-/** The time that a server gets to notice that connections have closed. */
+/** The time for canceled requests to free their connections, and for the server to notice. */
 const OVERLOAD_PAUSE_MS = 250
+/**
+ * A server with one thread ignores other connections while one is open. A request among others has stalled
+ * after this time plus `STALL_FACTOR` times the wait for the first response.
+ */
+const MIN_STALL_MS = 1000
+const STALL_FACTOR = 2
 
 export type WebSeedReaderOptions = {
   readonly url: string
@@ -103,6 +109,7 @@ export class WebSeedReader {
   private isUrlOfFile = false
   /** Whether the server has the joined files. The first file that it sends tells. */
   private hasJoinedFiles: boolean | undefined
+  private firstResponseMs: number | undefined
   private readonly earlyRequests: EarlyRequests<OpenHttpResponse>
 
   constructor(options: WebSeedReaderOptions) {
@@ -142,6 +149,7 @@ export class WebSeedReader {
     try {
       for (let from = offsetInFile; from < end; ) {
         const body = this.reuseOrCloseResponse(fileIndex, from) ?? (await this.open(range, from, upcoming))
+        this.openResponse = body
         if (body.unreadChunk.length === 0 && !(await this.readNextChunk(body))) continue
         const skipped = Math.min(from - body.currentFileOffset, body.unreadChunk.length)
         const length = Math.min(body.unreadChunk.length - skipped, end - from, body.endFileOffset - from)
@@ -194,31 +202,36 @@ export class WebSeedReader {
   }
 
   /**
-   * Opens the response for the rest of a range, and requests the next files. A request that fails among
-   * others is repeated alone, and the server gets fewer connections if they were the cause.
+   * Opens the response for the rest of a range, and requests the next files. A request that fails or stalls
+   * among others is repeated alone, and the server gets fewer connections if they were the cause.
    */
   private async open(range: FileRange, from: number, upcoming: () => Iterable<FileRange>) {
-    const { earlyRequests, options } = this
+    const { earlyRequests } = this
+    const { earlyRequestLimit: limit } = this.options
     const { signal } = this.abortOnClose
     signal.throwIfAborted()
+    const hadEarlyRequests = earlyRequests.size > 0
     const early = earlyRequests.take(range.fileIndex, from)
-    const response = early ?? this.requestRange(range, from)
+    const aborter = early?.aborter ?? new AbortController()
+    const response = this.closeIfTimedOut(early?.response ?? this.requestRange(range, from, aborter.signal))
     if (this.hasJoinedFiles === false) earlyRequests.update(range.fileIndex, upcoming())
-    const isAmongOthers = early !== undefined || earlyRequests.size > 0
-    this.openResponse = await this.closeIfTimedOut(response).catch(async (error) => {
-      if (!isAmongOthers || (error instanceof FileUnavailableError && !error.mayBeOverload)) throw error
+    if (!hadEarlyRequests && earlyRequests.size === 0) return await response
+    const stallTimer = setTimeout(() => aborter.abort(), MIN_STALL_MS + STALL_FACTOR * this.firstResponseMs!)
+    try {
+      return await response.finally(() => clearTimeout(stallTimer))
+    } catch (error) {
+      if (error instanceof FileUnavailableError && !error.mayBeOverload) throw error
       earlyRequests.cancel()
-      // Such a wait is too long to try another number. A server with one thread is silent, for example.
-      if (this.hasTimedOut || error.retryAfterSeconds > 0) {
-        options.earlyRequestLimit.count = 0
+      // Such a wait is too long to try again with several connections.
+      if (this.hasTimedOut || (error instanceof WebSeedServerError && error.retryAfterSeconds)) {
+        limit.lowerTo(0, Infinity)
         throw error
       }
-      await sleep(OVERLOAD_PAUSE_MS, null, { signal })
-      const repeated = await this.closeIfTimedOut(this.requestRange(range, from))
-      options.earlyRequestLimit.count >>= 1
-      return repeated
-    })
-    return this.openResponse
+    }
+    await sleep(OVERLOAD_PAUSE_MS, null, { signal })
+    const repeated = await this.closeIfTimedOut(this.requestRange(range, from))
+    limit.lowerTo(aborter.signal.aborted ? 0 : limit.count >> 1)
+    return repeated
   }
 
   /** Requests a range from the file offset `from` on, extended over following needed pieces. */
@@ -239,6 +252,7 @@ export class WebSeedReader {
     }
     // Use a new abort signal for each request, because listeners on the reader's own signal would pile up.
     const signal = AbortSignal.any([this.abortOnClose.signal, ...(canceled ? [canceled] : [])])
+    const sentAtMs = performance.now()
     const { response } = await openFollowingRedirects(
       this.isUrlOfFile || isJoined ? url : webSeedFileUrl(url, contents, fileIndex),
       { addressPolicy, httpAgents, headers, signal },
@@ -266,6 +280,7 @@ export class WebSeedReader {
     const isPartialContent = response.statusCode === 206
     if (!isPartialContent && range.endFileOffset === size && wantedEnd - from < size)
       this.options.onRangeHeaderIgnored()
+    this.firstResponseMs ??= performance.now() - sentAtMs
     this.hasJoinedFiles ??= JOINED_FILES_HEADER in response.headers
     const chunks = response[Symbol.asyncIterator]()
     return {

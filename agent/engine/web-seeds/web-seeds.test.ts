@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { mkdtemp, readFile, rm } from 'node:fs/promises'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, createServer as createTcpServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
@@ -306,6 +306,10 @@ test('does not take a directory listing for the missing only file of a folder', 
 })
 
 const SMALL_FILES = Array.from({ length: 100 }, (_, i) => new Random(i).bytes(3000))
+const SMALL_FILES_TORRENT = buildTestTorrent(
+  SMALL_FILES,
+  SMALL_FILES.map((_, i) => [String(i)]),
+)
 
 /**
  * Downloads `SMALL_FILES` from a server that responds late, unless `intercept` has. Returns
@@ -324,11 +328,7 @@ async function downloadSmallFiles(
     else setTimeout(() => openCount-- && response.end(SMALL_FILES[Number(url!.split('/').pop())]), 5)
   })
   const urls = [`${url}/`]
-  const torrent = buildTestTorrent(
-    SMALL_FILES,
-    SMALL_FILES.map((_, i) => [String(i)]),
-  )
-  await (await startDownload(t, urls, urls, null, torrent)).complete
+  await (await startDownload(t, urls, urls, null, SMALL_FILES_TORRENT)).complete
   return openCounts
 }
 
@@ -347,6 +347,37 @@ for (const [rejection, reject] of Object.entries<(response: ServerResponse) => u
     const openCounts = await downloadSmallFiles(t, (response, openCount) => openCount > 1 && reject(response))
     assert.equal(Math.max(...openCounts.slice(-20)), 1)
   })
+
+test('uses several connections again some minutes after a fault', async (t) => {
+  const now = performance.now.bind(performance)
+  let [requests, skippedMs] = [0, 0]
+  // A mock of node:test would record each call.
+  performance.now = () => now() + skippedMs
+  t.after(() => Reflect.deleteProperty(performance, 'now'))
+  const openCounts = await downloadSmallFiles(t, (response, openCount) => {
+    if (++requests < 60 && openCount > 1) response.writeHead(503).end()
+    if (requests === 60) skippedMs = 600_000
+  })
+  assert.ok(Math.max(...openCounts.slice(-20)) > 1, openCounts.join())
+})
+
+test('does not time out on a server that serves one connection until it closes', async (t) => {
+  const http = createServer(({ url }, response) => response.end(SMALL_FILES[Number(url!.split('/').pop())]))
+  http.keepAliveTimeout = 0
+  let previous: Promise<unknown> = Promise.resolve()
+  const server = createTcpServer({ pauseOnConnect: true }, (socket) => {
+    previous = previous.then(() => {
+      http.emit('connection', socket)
+      return new Promise((resolve) => socket.resume().once('close', resolve))
+    })
+  }).listen(0, '127.0.0.1')
+  await once(server, 'listening')
+  t.after(() => void server.close())
+  const urls = [`http://127.0.0.1:${(server.address() as AddressInfo).port}/`]
+  const { run, complete } = await startDownload(t, urls, urls, null, SMALL_FILES_TORRENT)
+  await Promise.race([complete, waitForProblem(run)])
+  assert.equal(run.webSeeds!.statusRows[0]!.problem, null)
+})
 
 test('requests single files if a proxy does not pass the request for the joined files', async (t) => {
   const openCounts = await downloadSmallFiles(t, (response) =>

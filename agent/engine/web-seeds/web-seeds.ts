@@ -12,7 +12,7 @@ import type { PeerTransport } from '../../network/transport/transport.ts'
 import type { PeerRateLimiters } from '../../peer/peer-connection.ts'
 import type { PeerNumber, TorrentEvent } from '../../torrent/state/events.ts'
 import type { Torrent } from '../../torrent/state/torrent.ts'
-import { type EarlyRequestLimit, MAX_EARLY_REQUESTS } from './early-requests.ts'
+import { EarlyRequestLimit } from './early-requests.ts'
 import { WEB_SEED_BACKOFF, WebSeedFileFailures } from './failures.ts'
 import { hostOfUrl, WebSeed } from './web-seed.ts'
 
@@ -89,7 +89,7 @@ export class WebSeeds {
       const slot: WebSeedState = {
         url,
         fileFailures,
-        earlyRequestLimit: { count: MAX_EARLY_REQUESTS },
+        earlyRequestLimit: new EarlyRequestLimit(),
         session: null,
         peerNumber: 0,
         ignoresRange: false,
