@@ -3,7 +3,7 @@
 
 import type { ServerResponse } from 'node:http'
 import { unescape as unescapeName } from 'node:querystring'
-import { isPlayable } from '@skep/wire/agent/subtitles.ts'
+import { isPlayable, withoutExtension } from '@skep/wire/agent/subtitles.ts'
 
 /** Sends links to `names`. Kodi takes only a relative link whose text is its decoded target. */
 export function sendDirectory(response: ServerResponse, names: Iterable<string>): true {
@@ -16,9 +16,13 @@ export function sendDirectory(response: ServerResponse, names: Iterable<string>)
   return true
 }
 
-/** True if the last part of a URL selects the file `name`. Only audio and video files need their own name. */
+/**
+ * True if the last part of a URL selects the file `name`. An audio or video file needs its own name. Another
+ * file may be a film of an unknown format, so `Film.edl` does not select `Film.iso`.
+ */
 export function selectsFile(escaped: string, name: string): boolean {
-  return !isPlayable(name) || unescapeName(escaped) === name.toWellFormed()
+  const [wanted, own] = [unescapeName(escaped), name.toWellFormed()]
+  return wanted === own || !(isPlayable(own) || wanted.startsWith(`${withoutExtension(own)}.`))
 }
 
 /** Returns a name as the last part of a URL. */
