@@ -87,12 +87,16 @@ export class SlotMover {
     const { node, target } = this
     const { routes, host } = node
     for (let next = await this.freeze(); next !== null; ) {
-      const { migration, isBusy, isSmallest } = next
+      const { migration, isBusy, isSmallest, estimatedBytes } = next
       const [frozenAtMs, bytesBefore] = [host.nowMs(), this.progress.bytes]
       const isCopied = await this.copy(migration, isSmallest ? Infinity : frozenAtMs + this.maxCopyMs)
       const plannedMs = Math.min(MAX_PLANNED_COPY_MS, PLANNED_SHARE * this.maxCopyMs)
       const growth = Math.min(MAX_GROWTH_FACTOR, plannedMs / (host.nowMs() - frozenAtMs))
-      this.migrationBytes = growth * (this.progress.bytes - bytesBefore)
+      // The line's rate says nothing about a slot that is far above the average, so a retry has fewer slots.
+      this.migrationBytes = Math.min(
+        growth * (this.progress.bytes - bytesBefore),
+        isCopied ? Infinity : estimatedBytes / MAX_GROWTH_FACTOR,
+      )
       node.assertLeader(migration.term)
       const planned = new Set(routes.topology()!.plan.find(({ to }) => to === target)?.slots)
       const isReleased = isCopied && migration.slots.every((slot) => planned.has(slot))
@@ -163,7 +167,14 @@ export class SlotMover {
     await node.commit({ action: 'freeze', migration })
     const { outgoing } = routes.state()
     const isFrozen = outgoing?.term === migration.term && outgoing.attempt === migration.attempt
-    return isFrozen ? { migration: outgoing, isBusy, isSmallest: count <= slotsOf(0) } : null
+    if (!isFrozen) return null
+    const { length } = outgoing.slots
+    return {
+      migration: outgoing,
+      isBusy,
+      isSmallest: length <= slotsOf(0),
+      estimatedBytes: length * bytesPerSlot,
+    }
   }
 
   /** Resolves with true once the target has committed the frozen slots' data, or false at the deadline. */

@@ -19,7 +19,7 @@ import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/tabl
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
-import type { SimShard } from './deployment.ts'
+import { GROWTH_SIZES_MIB, type SimShard } from './deployment.ts'
 import { Scenario } from './fixtures/scenario.ts'
 
 test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
@@ -349,4 +349,34 @@ test('a migration whose target is not ready does not slow the other transfers', 
   await scenario.runUntil(() => false, scenario.clock.now() + 3000)
   assert.notEqual(scenario.routes.pendingMoves().length, 0)
   assert.equal(restart.mock.callCount(), 0)
+})
+
+test('a swarm that takes too long to copy on a narrow line moves in the end', async () => {
+  const scenario = new Scenario()
+  scenario.first.grow(GROWTH_SIZES_MIB.at(-1)!)
+  const second = await scenario.add(1)
+  const { clock, routes } = scenario
+  const infoHashes = Array.from({ length: 600 }, () => scenario.infoHashIn(1))
+  infoHashes.sort((a, b) => routes.slotOf(a, 0) - routes.slotOf(b, 0))
+  for (const [i, infoHash] of infoHashes.entries()) scenario.addPeers(second, infoHash, i === 300 ? 2400 : 4)
+  const { peerCount } = second.learner.store
+  const bytesPerMs = 40
+  let idleAtMs = 0
+  scenario.network = {
+    transmit(from, _to, byteCount) {
+      if (from.shard !== second) return scenario.sleep(1)
+      idleAtMs = Math.max(idleAtMs, clock.now()) + byteCount / bytesPerMs
+      return scenario.sleep(idleAtMs - clock.now())
+    },
+    replicate: () => scenario.sleep(1),
+    awaitFollowers: async () => {},
+    pingMembers: () => [],
+    pause: (_replica, ms) => scenario.sleep(ms),
+  }
+  let abortCount = 0
+  scenario.onStep = (step) => void (abortCount += Number(step === 'after abort'))
+  await scenario.request({ action: 'remove', shards: [1], force: false })
+  await scenario.until(() => abortCount > 10 || hasSettled(scenario))
+  assert.ok(abortCount > 0 && abortCount <= 10, `${abortCount} aborts`)
+  assert.equal(scenario.first.learner.store.peerCount, peerCount)
 })
