@@ -88,15 +88,12 @@ export class SlotMover {
     const { routes, host } = node
     for (let next = await this.freeze(); next !== null; ) {
       const { migration, isBusy, isSmallest, estimatedBytes } = next
-      const [frozenAtMs, bytesBefore] = [host.nowMs(), this.progress.bytes]
+      const frozenAtMs = host.nowMs()
       const isCopied = await this.copy(migration, isSmallest ? Infinity : frozenAtMs + this.maxCopyMs)
       const plannedMs = Math.min(MAX_PLANNED_COPY_MS, PLANNED_SHARE * this.maxCopyMs)
       const growth = Math.min(MAX_GROWTH_FACTOR, plannedMs / (host.nowMs() - frozenAtMs))
-      // The line's rate says nothing about a slot that is far above the average, so a retry has fewer slots.
-      this.migrationBytes = Math.min(
-        growth * (this.progress.bytes - bytesBefore),
-        isCopied ? Infinity : estimatedBytes / MAX_GROWTH_FACTOR,
-      )
+      // Slots can be far from the average, so the next size follows their number and not the copied bytes.
+      this.migrationBytes = estimatedBytes * (isCopied ? growth : 1 / MAX_GROWTH_FACTOR)
       node.assertLeader(migration.term)
       const planned = new Set(routes.topology()!.plan.find(({ to }) => to === target)?.slots)
       const isReleased = isCopied && migration.slots.every((slot) => planned.has(slot))

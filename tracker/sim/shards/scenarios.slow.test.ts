@@ -380,3 +380,15 @@ test('a swarm that takes too long to copy on a narrow line moves in the end', as
   assert.ok(abortCount > 0 && abortCount <= 10, `${abortCount} aborts`)
   assert.equal(scenario.first.learner.store.peerCount, peerCount)
 })
+
+test('migrations grow although their slots hold far less than the average', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  const infoHashes = Array.from({ length: 100 }, () => scenario.infoHashIn(1))
+  infoHashes.sort((a, b) => scenario.routes.slotOf(a, 0) - scenario.routes.slotOf(b, 0))
+  scenario.addPeers(second, infoHashes.at(-1)!, 2400)
+  let releaseCount = 0
+  scenario.onStep = (step) => void (releaseCount += Number(step === 'after release'))
+  await scenario.change({ action: 'remove', shards: [1], force: false })
+  assert.ok(releaseCount <= 5, `${releaseCount} migrations`)
+})
