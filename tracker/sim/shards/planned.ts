@@ -25,8 +25,8 @@ const LIMITS = { ...SMALL_LIMITS, torrents: 32_768, pages4: 8192, pagesTags: 819
 const [FRAME_BYTES, DISK_MS] = [64, 2]
 const CHECK_INTERVAL_MS = 20
 const SETTLING_MS = 5000
-/** The time for the last migration's steps after its data. */
-const ENDING_MS = 1000
+/** The time for the last migration's steps after its data. Each may also wait for a throttled process. */
+const [ENDING_MS, ENDING_STEPS] = [1000, 10]
 /** A link that is late for this long has a fault. */
 const LATE_MS = 1000
 
@@ -152,16 +152,18 @@ export async function runPlannedMigration(
   scenario.releaseTables()
   for (const line of logLines) trace(line)
 
-  // With loss, the docs promise less: each lost packet delays a step for which the slots wait.
+  // With loss, the docs promise neither a rate nor a wait, because each lost packet delays a step.
   const isLossy = network.tcpBytesPerMs !== undefined
   // A join is forwarded to the target, sent to its leader and committed.
-  const joinMs = isLossy ? 0 : 3 * shardLines.longestRoundTripMs(target.leader!)
+  const joinMs = 3 * shardLines.longestRoundTripMs(target.leader!)
   const violations = [
     logLines.find((line) => line.includes('failed')),
     longest.lateMs > LATE_MS && `a link was late for ${longest.lateMs} ms`,
-    longest.waitMs + joinMs > REQUEST_TIMEOUT_MS && `a slot was not served for ${longest.waitMs} ms`,
     !isLossy &&
-      tookMs > 2 * atFullRateMs + ENDING_MS &&
+      longest.waitMs + joinMs > REQUEST_TIMEOUT_MS &&
+      `a slot was not served for ${longest.waitMs} ms`,
+    !isLossy &&
+      tookMs > 2 * atFullRateMs + ENDING_MS + ENDING_STEPS * (network.throttledMs ?? 0) &&
       `the second half of the migration took ${tookMs} ms, and ${atFullRateMs} ms would do`,
   ]
   return {
