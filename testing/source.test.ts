@@ -211,7 +211,6 @@ const READERS_OF_ERROR_TEXT = {
   'tracker/commands/swarms/api-client.ts': 'ConnectRPC',
   'tracker/consensus/log/leveldb.ts': 'LevelDB',
   'tracker/consensus/log/log.ts': 'LevelDB',
-  'tracker/consensus/transport/accept.ts': 'a closed connection, whose reason ends in a `FrameError`',
 }
 
 test('no code classifies an error by its text', () => {

@@ -118,7 +118,6 @@ async function publishAt(endpoint: ApiEndpoint, torrent: TorrentHandle): Promise
     filesCount: files.length,
     private: metainfo.private,
     // With a port, the call is also a `started` announce, after which a passkey's uploads would count twice.
-    // Trackers of 0.8.0 require one.
     port: hasUploaded ? 0 : network.announcedPort(peerManager.listenPort, address),
   }
   for (const hash of swarmHashes(metainfo)) {

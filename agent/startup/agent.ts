@@ -29,7 +29,7 @@ import { WriteBoundary } from '../storage/guard/boundary.ts'
 import { openControlApi } from './api.ts'
 import { runShutdownCleanups, type StartupContext } from './context.ts'
 import { lockDataDir } from './data-dir-lock.ts'
-import { openStateDatabase, rejectOlderState } from './database.ts'
+import { openStateDatabase } from './database.ts'
 import { serveShortLinks } from './links.ts'
 import type { AgentConfig } from './options.ts'
 import { openSharedServices } from './services.ts'
@@ -119,7 +119,6 @@ async function loadSession(
 ): Promise<Session> {
   const { config, log, shutdownCleanups } = context
   const { dataDir } = config
-  rejectOlderState(dataDir)
   await makePrivateFolder(dataDir)
   const unlock = lockDataDir(dataDir)
   if (unlock === null) throw new DataDirInUseError(`${dataDir} is in use by another agent; change --data-dir`)

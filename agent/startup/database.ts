@@ -1,7 +1,6 @@
-// Opens the state database, and rejects a data directory from before there was one.
+// Opens the state database.
 
-import { existsSync, readdirSync } from 'node:fs'
-import { join, resolve } from 'node:path'
+import { resolve } from 'node:path'
 import { UsageError } from '@skep/runtime/command.ts'
 import { StateDatabase } from '../storage/database/database.ts'
 import { StateError } from '../storage/database/errors.ts'
@@ -27,17 +26,4 @@ export async function openStateDatabase({
   const restored = await database.get('restored')
   if (restored !== null) database.health.reportDamage(restored)
   return database
-}
-
-/** Throws `UsageError` if the directory has state files that release 0.7.0 has not finished converting. */
-export function rejectOlderState(dataDir: string): void {
-  const has = (name: string): boolean => existsSync(join(dataDir, name))
-  const hasRecords =
-    has('torrents') &&
-    readdirSync(join(dataDir, 'torrents')).some((name) => /^[0-9a-f]{40}\.json$/.test(name))
-  const hasDatabase = has('state.db') || has('state.db.copy')
-  if (hasRecords || (!hasDatabase && ['agent-id', 'state.db.sources'].some(has)))
-    throw new UsageError(
-      `cannot open ${dataDir}: it has the state files of release 0.6.0 or earlier. Nothing was changed. Start release 0.7.0 once with this directory to convert them`,
-    )
 }

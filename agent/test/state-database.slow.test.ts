@@ -226,6 +226,20 @@ test("rejects a newer release's database, and leaves it as it is", async (t) => 
   assert.deepEqual(fs.readFileSync(f.statePath), before)
 })
 
+test('rejects a database of an earlier format, and leaves its files as they are', async (t) => {
+  const f = await Fixture.startWithFiles(t)
+  await f.stopAgent()
+  {
+    using table = new Table(f.statePath)
+    table.exec('PRAGMA user_version = 2; PRAGMA application_id = 2')
+  }
+  fs.writeFileSync(`${f.statePath}.commit`, '7')
+  const readFiles = () => fs.globSync(`${f.statePath}*`).map((path) => [path, fs.readFileSync(path)])
+  const before = readFiles()
+  await assert.rejects(f.restartAgent(), /older than format 3.*Nothing was changed/)
+  assert.deepEqual(readFiles(), before)
+})
+
 test('an invalid record does not keep the other torrents from loading', async (t) => {
   const [f, invalid, valid] = [await Fixture.startWithFiles(t), singleFileTorrent(), twoFileTorrent()]
   for (const torrent of [invalid, valid]) await f.addAndDownload(torrent)

@@ -116,9 +116,6 @@ export type DriftedObject = {
  */
 export type BootstrapMode = 'create' | 'join'
 
-/** The lowest cluster version whose volumes the trackers of this release can read. */
-export const MIN_CLUSTER_VERSION = 10
-
 export type ObservedBootstrapConfig = {
   readonly bootstrapMode: BootstrapMode
   /**
@@ -127,8 +124,6 @@ export type ObservedBootstrapConfig = {
   readonly clusterID: string | null
   /** The number of pods that the ConfigMap has options for. */
   readonly replicas?: number
-  /** Set if an operator of release 0.8.0 or older wrote the ConfigMap. */
-  readonly isOfOldRelease?: true
 }
 
 export type ObservedNetworkKey = {

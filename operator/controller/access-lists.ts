@@ -3,7 +3,7 @@
 
 import { keysOf } from '@skep/wire/objects.ts'
 import { AccessList, AccessOperation } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { describeConsequences, supportsPreviews } from '@skep/wire/tracker/consequences.ts'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
 import { fromSettingsMessage, toSettingsMessage } from '@skep/wire/tracker/setting-messages.ts'
 import type { SettingValues } from '@skep/wire/tracker/settings.ts'
 import type { ControlApiAddress, KubeObject, KubernetesApi } from '../api/clients.ts'
@@ -46,9 +46,6 @@ export function consequenceRecorder(api: KubernetesApi, regarding: KubeObject): 
 }
 
 export function createAccessListClient(clients: ControlClientFactory) {
-  /** A cluster of 0.8.0 still follows its resources, with the requests that its own operator would send. */
-  const canPreview = async (at: ControlApiAddress) =>
-    supportsPreviews(await clients(at).status({}, CALL_OPTIONS))
   return {
     async readList(at: ControlApiAddress, list: AccessListName): Promise<ObservedAccessList> {
       const {
@@ -72,25 +69,19 @@ export function createAccessListClient(clients: ControlClientFactory) {
         entries: hashes.map((h) => Uint8Array.fromHex(h)),
         expectedRevision,
       }
-      if (await canPreview(at)) {
-        const { preview } = await clients(at).changeAccess({ ...request, dryRun: true }, CALL_OPTIONS)
-        const text = describeConsequences(
-          'ChangeAccess',
-          { list: `ACCESS_LIST_${list.toUpperCase()}` },
-          preview,
-        )
-        if (text.length > 0)
-          await report?.(`replacing the ${list} list. ${text.join(' ')}`, preview!.swarms > 0)
-      } else if (list !== 'Networks')
-        await report?.(
-          `replacing the ${list} list. A cluster of 0.8.0 deletes the swarms that it rejects.`,
-          true,
-        )
+      const { preview } = await clients(at).changeAccess({ ...request, dryRun: true }, CALL_OPTIONS)
+      const text = describeConsequences(
+        'ChangeAccess',
+        { list: `ACCESS_LIST_${list.toUpperCase()}` },
+        preview,
+      )
+      if (text.length > 0)
+        await report?.(`replacing the ${list} list. ${text.join(' ')}`, preview!.swarms > 0)
       return (await clients(at).changeAccess(request, CALL_OPTIONS)).revision
     },
     /** Deletes the entries of a list and turns it off. */
     async disableList(at: ControlApiAddress, list: AccessListName) {
-      const operation = (await canPreview(at)) ? AccessOperation.CLEAR : AccessOperation.OFF
+      const operation = AccessOperation.CLEAR
       await clients(at).changeAccess({ list: ACCESS_LIST_ENUM_BY_NAME[list], operation }, CALL_OPTIONS)
     },
     async getSettings(at: ControlApiAddress): Promise<Partial<SettingValues>> {
@@ -98,11 +89,9 @@ export function createAccessListClient(clients: ControlClientFactory) {
     },
     async setSettings(at: ControlApiAddress, settings: Partial<SettingValues>, report?: ReportConsequences) {
       const request = toSettingsMessage(settings)
-      if (await canPreview(at)) {
-        const { preview } = await clients(at).changeSettings({ ...request, dryRun: true }, CALL_OPTIONS)
-        const text = describeConsequences('ChangeSettings', {}, preview)
-        if (text.length > 0) await report?.(`changing ${keysOf(settings).join()}. ${text.join(' ')}`, true)
-      }
+      const { preview } = await clients(at).changeSettings({ ...request, dryRun: true }, CALL_OPTIONS)
+      const text = describeConsequences('ChangeSettings', {}, preview)
+      if (text.length > 0) await report?.(`changing ${keysOf(settings).join()}. ${text.join(' ')}`, true)
       await clients(at).changeSettings(request, CALL_OPTIONS)
     },
   }

@@ -25,7 +25,7 @@ test("retention on a volume deletes only this TrackerBackup's backups of this cl
   const folder = newFolder({ '.skep-backup-abandoned': '', '.skep-backup-running': '' })
   utimesSync(join(folder, '.skep-backup-abandoned'), 0, 0)
   const replaced = (await backUp(successor, { folder })).file
-  // 0.8.0 gave this name to the backups of every TrackerBackup.
+  // A backup that a user has copied to the top of the volume.
   const old = 'demo-20010101T000000Z.skep'
   copyFileSync(join(folder, replaced), join(folder, old))
   const spared = [old]

@@ -3,7 +3,7 @@
 // newly started, except for optional replicas that have failed. Also checks version skew.
 
 import { USER_ACTION_ANNOTATIONS } from '../api/labels.ts'
-import { MIN_CLUSTER_VERSION, type ObservedPod } from '../api/observed.ts'
+import type { ObservedPod } from '../api/observed.ts'
 import {
   chooseNextLeader,
   desiredPodCount,
@@ -178,26 +178,10 @@ function parseMajorMinorVersion(text: string): MajorMinorVersion | null {
 }
 
 /**
- * True if the trackers of this release cannot read the cluster's volumes. What the replicas report counts
- * first, because an old operator may have begun to create a cluster of this release.
- */
-function isOfOldRelease(v: PlannerView): boolean {
-  const versions = [...v.reports.values()].flatMap(({ clusterVersion }) => clusterVersion || [])
-  if (versions.length > 0) return Math.min(...versions) < MIN_CLUSTER_VERSION
-  return v.clusterID !== null && v.observed.bootstrapConfig?.isOfOldRelease === true
-}
-
-/**
  * Allows upgrades and downgrades of one minor version at a time. Tags that are not versions are not checked.
  * This runs before the template is updated, because any recreated pod would use the new template.
  */
 export function waitIfVersionSkewTooLarge(v: PlannerView): PlannerDecision | null {
-  if (isOfOldRelease(v))
-    return waitDecision(
-      'VersionSkew',
-      'a cluster of release 0.8.0 or older cannot be upgraded in place: reconciliation is suspended, and no pod is replaced. ' +
-        'Take a TrackerBackup with withCredentials, and restore it into a new cluster; see docs/kubernetes/upgrades.md',
-    )
   const to = parseMajorMinorVersion(v.spec.image.tag)
   const passed =
     v.observed.trackerCluster.metadata.annotations?.[USER_ACTION_ANNOTATIONS.allowVersionSkew] ===

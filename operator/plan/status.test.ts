@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import type { ObservedCluster, ObservedService } from '../api/observed.ts'
-import { readBootstrapConfig } from '../resources/config.ts'
 import {
   CASE_START_EPOCH_MS,
   observedClusterFromCase,
@@ -59,40 +58,6 @@ test('announce URLs come from public-url, or else from load balancers, node port
   ])
   assert.equal(urlsOf('', { type: 'ClusterIP' }), undefined)
   assert.equal(urlsOf('', { type: 'LoadBalancer', nodePort: 30_001 }), undefined)
-})
-
-test('a cluster of release 0.8.0 is left unchanged, and Degraded gives the way forward', () => {
-  const current = observe('drift ConfigMap/t-config')
-  const { clusterID } = current.bootstrapConfig!
-  const data = { bootstrap: 'join', 'cluster-id': clusterID! }
-  const oldConfig = readBootstrapConfig({
-    apiVersion: 'v1',
-    kind: 'ConfigMap',
-    metadata: { name: 't' },
-    data,
-  })
-  const planFor = (bootstrapConfig: typeof oldConfig | null, clusterVersion: number) => {
-    const members = current.members.map((each) => ({ ...each, report: { ...each.report!, clusterVersion } }))
-    return planReconcile({ ...current, bootstrapConfig, members }, CASE_START_EPOCH_MS)
-  }
-  // No replica runs, the ConfigMap was deleted, or this operator has created the cluster with an old image.
-  for (const { step, conditions } of [
-    planFor(oldConfig, 0),
-    planFor(null, 9),
-    planFor(current.bootstrapConfig, 9),
-  ]) {
-    assert.equal(step.kind, 'none')
-    assert.match(
-      conditions.find(({ type }) => type === 'Degraded')!.message,
-      /0\.8\.0.*withCredentials.*upgrades\.md/,
-    )
-  }
-  // The old operator has begun to restore a backup with the new image.
-  assert.equal(planFor(oldConfig, 10).step.kind, 'apply')
-  const restoring = { ...oldConfig, clusterID: null }
-  const trackerCluster = { ...current.trackerCluster, status: {} }
-  const observed = { ...current, trackerCluster, bootstrapConfig: restoring, members: [] }
-  assert.notEqual(planReconcile(observed, CASE_START_EPOCH_MS).reason, 'VersionSkew')
 })
 
 test('a cluster is progressing until its table has grown to spec.memory, and then gets an event', () => {

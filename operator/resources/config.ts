@@ -15,7 +15,7 @@ import {
   replicaDnsNameAndPort,
   replicaPodName,
 } from '../api/names.ts'
-import { MIN_CLUSTER_VERSION, type ObservedBootstrapConfig } from '../api/observed.ts'
+import type { ObservedBootstrapConfig } from '../api/observed.ts'
 import type { OwnedObjectDecisions } from '../api/steps.ts'
 import type { TrackerCluster } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
@@ -28,8 +28,6 @@ const DEFAULT_TRACKER_UDP_PORT = 6969
 const DEFAULT_TRACKER_HTTP_PORT = 8168
 const BOOTSTRAP_MODE_CONFIG_MAP_KEY = 'bootstrap'
 const CLUSTER_ID_CONFIG_MAP_KEY = 'cluster-id'
-/** The operators of release 0.8.0 and older do not write this key. The chart checks it too. */
-const MIN_VERSION_CONFIG_MAP_KEY = 'min-cluster-version'
 
 /**
  * Returns the container ports. With hostNetwork they are the client-facing ports; otherwise the Services map
@@ -49,7 +47,8 @@ export function buildReplicaConfigMap(
   const { name } = resource.metadata
   const data: Record<string, string> = {
     [BOOTSTRAP_MODE_CONFIG_MAP_KEY]: decisions.bootstrapMode,
-    [MIN_VERSION_CONFIG_MAP_KEY]: String(MIN_CLUSTER_VERSION),
+    // After a rollback, the operator of 0.9.0 would not start a stopped cluster without this key.
+    'min-cluster-version': '10',
   }
   if (decisions.clusterID !== null) data[CLUSTER_ID_CONFIG_MAP_KEY] = decisions.clusterID
   for (let i = 0; i < Math.max(1, decisions.replicasWhenNotHibernated); i++)
@@ -75,7 +74,6 @@ export function readBootstrapConfig(object: KubeObject): ObservedBootstrapConfig
     bootstrapMode: object.data?.[BOOTSTRAP_MODE_CONFIG_MAP_KEY] === 'create' ? 'create' : 'join',
     clusterID: object.data?.[CLUSTER_ID_CONFIG_MAP_KEY] ?? null,
     replicas: Object.keys(object.data ?? {}).filter((key) => key.endsWith('.json')).length,
-    ...(object.data?.[MIN_VERSION_CONFIG_MAP_KEY] === undefined && { isOfOldRelease: true }),
   }
 }
 

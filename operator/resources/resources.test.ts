@@ -267,7 +267,7 @@ test('an unrecognized bootstrap mode in the ConfigMap is read as join, so no new
     metadata: { name: 'x' },
     data,
   })
-  assert.deepEqual(readBootstrapConfig(object({ bootstrap: 'create', 'min-cluster-version': '10' })), {
+  assert.deepEqual(readBootstrapConfig(object({ bootstrap: 'create' })), {
     bootstrapMode: 'create',
     clusterID: null,
     replicas: 0,

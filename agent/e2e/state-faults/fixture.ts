@@ -201,11 +201,8 @@ export class Fixture implements AsyncDisposable {
   storedCounters(): Map<string, Counters> {
     const counters = new Map<string, Counters>()
     try {
-      // Release 0.7.0 has them in the records.
-      for (const [key, value] of captureState(this.database, '')) {
-        const stored = value && /^(progress|record)\//.test(key) && JSON.parse(Buffer.from(value).toString())
-        if (stored && 'downloadedBytes' in stored) counters.set(key.split('/')[1]!, stored)
-      }
+      for (const [key, value] of captureState(this.database, 'progress'))
+        if (value) counters.set(key.split('/')[1]!, JSON.parse(Buffer.from(value).toString()))
     } catch {
       // The files were copied during a checkpoint.
     }

@@ -7,7 +7,7 @@ import type { KeptFile } from '@skep/wire/agent/control.ts'
 import type { StateDatabase } from '../../storage/database/database.ts'
 import { makePrivateFolder, writeFileAtomic } from '../../storage/fs/state-files.ts'
 import { deletionOfTorrent, put } from '../../storage/schema/keys.ts'
-import { isCombinedRecord, type StoredProgress } from '../../storage/schema/record.ts'
+import type { StoredProgress } from '../../storage/schema/record.ts'
 import { LinkSecrets } from './link-secrets.ts'
 import {
   type DormantOutline,
@@ -21,11 +21,9 @@ import { saveChanges } from './save.ts'
 
 /** How long the files of a removed, unfinished download are remembered: 90 days. */
 const LEFTOVER_MAX_AGE_MS = 90 * 86_400_000
-const CONVERSIONS_PER_SYNC = 250
 
 type ByteCounts = { readonly downloadedBytes: number; readonly uploadedBytes: number }
 type LoadedTorrent = { readonly record: TorrentRecord; readonly outline: DormantOutline | undefined }
-type CombinedTorrent = LoadedTorrent & { readonly linkSecret: string | null }
 
 /** Its writes reject with an `impossible` error. The database then retries them. */
 export class TorrentRecordStore {
@@ -56,18 +54,10 @@ export class TorrentRecordStore {
       (progress, infoHash) => void progressByInfoHash.set(infoHash, progress),
     )
     const found: LoadedTorrent[] = []
-    const combined: CombinedTorrent[] = []
     await database.forEach('record', (stored, infoHash) => {
-      const isCombined = isCombinedRecord(stored)
-      const progress = progressByInfoHash.get(infoHash) ?? (isCombined ? stored : undefined)
-      const torrent = { record: joinRecord(stored, progress), outline: progress?.outline }
-      found.push(torrent)
-      if (isCombined) combined.push({ ...torrent, linkSecret: stored.linkSecret })
+      const progress = progressByInfoHash.get(infoHash)
+      found.push({ record: joinRecord(stored, progress), outline: progress?.outline })
     })
-    while (combined.length > 0)
-      await Promise.all(
-        combined.splice(0, CONVERSIONS_PER_SYNC).map((each) => this.splitCombinedRecord(each)),
-      )
     this.earlierBytes =
       (await database.get('totals')) ??
       found.reduce((sum, { record }) => addBytes(sum, record), this.earlierBytes)
@@ -149,16 +139,6 @@ export class TorrentRecordStore {
         isDurable: false,
       }),
       rm(this.exportPathOf(infoHash), { force: true }).catch(() => {}),
-    ])
-  }
-
-  /** Saves a record of release 0.7.0 under its three keys, in one transaction. */
-  private async splitCombinedRecord({ record, outline, linkSecret }: CombinedTorrent): Promise<void> {
-    // The agent must start on a full disk. The database retries the changes.
-    await Promise.allSettled([
-      this.save(record),
-      this.saveProgress(record.infoHash, record, outline),
-      linkSecret && this.links.set(record.infoHash, { secret: linkSecret }),
     ])
   }
 

@@ -31,7 +31,7 @@ export type CommitFile = {
 }
 
 /** One sector, so that a power failure leaves either the old or the new content. */
-export const COMMIT_FILE_BYTES = 512
+const COMMIT_FILE_BYTES = 512
 /** The file has its content twice, so that a flipped bit costs nothing. */
 const LINE_BYTES = COMMIT_FILE_BYTES / 2
 
@@ -75,7 +75,7 @@ export function readCommitText(path: string): string {
 }
 
 /** Overwrites the file in place, which works on a full disk. */
-export function writeCommitText(path: string, text: string, isDurable: boolean): void {
+function writeCommitText(path: string, text: string, isDurable: boolean): void {
   const fd = openSync(commitFileOf(path), constants.O_WRONLY | constants.O_CREAT, 0o600)
   try {
     writeFileSync(fd, text)

@@ -2,7 +2,7 @@
 
 import { existsSync } from 'node:fs'
 import { UsageError } from '@skep/runtime/command.ts'
-import { FORMAT, isDamage, type Table } from './table.ts'
+import { FORMAT, isDamage, Table } from './table.ts'
 import { Writer } from './writer.ts'
 
 /**
@@ -12,6 +12,20 @@ import { Writer } from './writer.ts'
 export function inspect<T>(path: string, read: (table: Table) => T | null): T | null {
   // SQLite reports some read errors as damage. Only damage is still there at a second look.
   return existsSync(path) ? (inspectOnce(path, read) ?? inspectOnce(path, read)) : null
+}
+
+/** Throws if the main file has an earlier format, which would otherwise be rebuilt as if it were damaged. */
+export function rejectEarlierFormat(path: string): void {
+  try {
+    using table = new Table(path, 'immutable')
+    const format = Number(table.pragma('user_version'))
+    if (format <= 0 || format >= FORMAT || table.pragma('application_id') === FORMAT) return
+  } catch {
+    return
+  }
+  throw new UsageError(
+    `cannot open ${path}: its format is older than format ${FORMAT}, which this release reads. Nothing was changed. Run the release that wrote it, or choose another --data-dir`,
+  )
 }
 
 function inspectOnce<T>(path: string, read: (table: Table) => T | null): T | null {

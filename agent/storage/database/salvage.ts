@@ -11,11 +11,10 @@ import {
   writeCommitFile,
 } from './commit-file.ts'
 import { EMPTY_DIGEST, isSameDigest } from './digest.ts'
-import { inspect } from './inspect.ts'
+import { inspect, rejectEarlierFormat } from './inspect.ts'
 import { originOfLog } from './log.ts'
 import { rebuild } from './rebuild.ts'
 import { copyPathOf, createDatabase, isLogEmpty } from './table.ts'
-import { readEarlierCommitFile, upgradeCommitFile } from './upgrade.ts'
 import { attempt } from './writer.ts'
 
 /** This byte of the header is 2 in a database that uses a log, and otherwise 1. */
@@ -23,11 +22,11 @@ const WRITE_VERSION_OFFSET = 18
 
 /**
  * Leaves an intact database at `path`, and returns a description of each row that was damaged. The key
- * `restored` gets a summary for the user. Throws if the database is locked, unreadable or of a newer release.
+ * `restored` gets a summary for the user. Throws if the database is locked, unreadable or of another format.
  */
 export async function createOrSalvage(path: string): Promise<readonly string[]> {
-  const earlier = readEarlierCommitFile(path)
-  let file = earlier ?? readCommitFile(path)
+  let file = readCommitFile(path)
+  if (file.digest === null) rejectEarlierFormat(path)
   if (file.synced === 0 && ![path, copyPathOf(path), `${path}.damaged`].some(existsSync)) {
     await createEmptyState(path)
     return []
@@ -39,7 +38,7 @@ export async function createOrSalvage(path: string): Promise<readonly string[]> 
     file = newCommitFile(file, null)
     writeCommitFile(path, file)
     setLogAside(path)
-  } else if (earlier) file = await upgradeCommitFile(path, earlier)
+  }
   file = catchUpWithLaterFiles(path, file)
   const found = inspect(path, (table) => {
     const digest = table.verifyRows(isValidRow)

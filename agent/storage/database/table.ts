@@ -15,7 +15,7 @@ export type Change = readonly [key: string, value: string | Uint8Array | null]
 export type Row = readonly [key: string, value: Uint8Array]
 /** A row as it was read. The value is null if its checksum does not hold. */
 export type StoredRow = readonly [key: string, value: Uint8Array | null]
-/** The row `commit`, which describes the last transaction. Until release 0.8.0, it had only the number. */
+/** The row `commit`, which describes the last transaction. A converted database can have only the number. */
 export type CommitRow = { readonly number: number; readonly token?: string; readonly digest?: Digest } & {
   /** The digest before the transaction. Release 0.9.0 does not write it. */
   readonly base?: Digest
@@ -36,7 +36,7 @@ const URI_PARAMETERS = {
   immutable: '?mode=ro&immutable=1',
 }
 
-/** Stored twice, so that damage does not look like a later format. Release 0.8.0 has format 2. */
+/** Stored twice, so that damage does not look like another format. */
 export const FORMAT = 3
 export const SET_FORMAT = `PRAGMA user_version = ${FORMAT}; PRAGMA application_id = ${FORMAT}`
 export const LOCK_WAIT_MS = 2000

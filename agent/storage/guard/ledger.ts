@@ -67,7 +67,7 @@ class WriteHistory {
 /** The part of a torrent's metadata that is always in memory. */
 export type ContentsOutline = Pick<Contents, 'private' | 'lengthBytes'> & {
   readonly files: readonly Pick<ContentFile, 'lengthBytes' | 'padding'>[]
-  /** Stands in for the piece hashes (see `contentDigestOf`). The outlines of 0.7.0 lack it. */
+  /** Stands in for the piece hashes (see `contentDigestOf`). A stored outline may lack it. */
   readonly contentDigest?: string | undefined
 }
 

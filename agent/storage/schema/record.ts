@@ -116,6 +116,7 @@ export const RecordFields = v.object({
   /** True from the end of the download until the completion hook has succeeded. */
   completionHookDue: flag,
 })
+type RecordFields = v.InferOutput<typeof RecordFields>
 
 /** The fields that change while a torrent runs. They have their own key, so no command can reset them. */
 export const ProgressFields = v.object({
@@ -148,29 +149,12 @@ export type DormantOutline = Readonly<v.InferOutput<typeof DormantOutline>>
 export const StoredProgress = v.object({ ...ProgressFields.entries, outline: v.optional(DormantOutline) })
 export type StoredProgress = v.InferOutput<typeof StoredProgress>
 
-/** Release 0.7.0 stored the progress and the secret of the short link in the record. */
-const CombinedRecord = v.object({
-  ...RecordFields.entries,
-  ...StoredProgress.entries,
-  linkSecret: orNull(v.string()),
-})
-
-export const StoredRecord = v.lazy((stored) =>
-  'downloadedBytes' in Object(stored) ? CombinedRecord : RecordFields,
-)
-type StoredRecord = v.InferOutput<typeof StoredRecord>
-
-export function isCombinedRecord(record: StoredRecord): record is v.InferOutput<typeof CombinedRecord> {
-  return 'linkSecret' in record
-}
-
-/** Returns a record without a secret, and without a pending deletion, overwrite or move. */
-export function withoutPendingWork(record: StoredRecord): StoredRecord {
+/** Returns a record without a pending deletion, overwrite or move. */
+export function withoutPendingWork(record: RecordFields): RecordFields {
   const previousFolder = record.previousFolders.at(-1)
   const isMoveDue = previousFolder !== undefined || record.completedAt !== null
   return {
     ...record,
-    ...(isCombinedRecord(record) && { linkSecret: null, outline: undefined }),
     folder: previousFolder ?? record.folder,
     finalFolder: isMoveDue ? null : record.finalFolder,
     previousFolders: [],

@@ -57,7 +57,6 @@ export function writeState(path: string, changes: readonly Change[]): void {
   // An earlier commit number would count as a rollback.
   table.commit(changes.filter(([key]) => key !== 'commit'))
   const { synced, token, digest } = readCommitFile(path)
-  // The directory of an earlier release has no digest.
   if (digest === null) return
   table.commitWithDigest([], {
     number: table.commitRow?.number ?? synced,

@@ -64,21 +64,6 @@ disappears to the default. Only then does the manifest repeat the current number
 {{- if and $isOwn (ne (int .cluster.spec.replicas) 3) }}true{{ end -}}
 {{- end -}}
 {{- if .Values.cluster.create }}
-{{- /*
-The operators of release 0.8.0 and older do not write min-cluster-version. The new operator cannot stop this upgrade, because the
-old one would start the rollout before it is replaced. The version that the replicas report counts first, because a failed
-rollback leaves the old operator with a cluster of this release.
-*/ -}}
-{{- $config := dict }}
-{{- if .Release.IsUpgrade }}
-{{- $config = lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-config" (include "skep.cluster" .)) | dig "data" dict }}
-{{- end }}
-{{- if and (hasKey $config "cluster-id") (not (hasKey $config "min-cluster-version")) }}
-{{- $running := lookup "skep.dev/v1alpha1" "TrackerCluster" .Release.Namespace (include "skep.cluster" .) | dig "status" "version" "0.8.0" }}
-{{- if semverCompare "<0.9.0-0" $running }}
-{{- fail "a cluster of release 0.8.0 or older cannot be upgraded in place, and nothing was changed. Take a TrackerBackup with withCredentials, and restore it into a new cluster; see docs/kubernetes/upgrades.md" }}
-{{- end }}
-{{- end }}
 {{- $spec := include "skep.clusterSpec" . | fromYaml }}
 {{- $annotations := deepCopy (.Values.cluster.annotations | default dict) }}
 {{- if eq (toString ($spec.replicas | default "external")) "external" }}

@@ -12,7 +12,7 @@ test('a backup is named after its series and the time at which it began', () => 
   )
 })
 
-test('retention spares other series, partial files, invalid times and the names of 0.8.0', () => {
+test('retention spares other series, partial files, invalid times and files outside a folder', () => {
   const own = ['0f/r0-20260101T000000Z.skep', '0f/r0-20251231T235959Z.skep']
   const others = [
     '0f/r0-2-20250101T000000Z.skep',

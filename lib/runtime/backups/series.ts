@@ -21,7 +21,7 @@ export function isSeriesFolder(name: string): boolean {
   return SERIES_FOLDER_PATTERN.test(name)
 }
 
-/** Returns the series of a backup. For a file that 0.8.0 wrote to a volume, that is the cluster's name. */
+/** Returns the series of a backup, which is its name without the time. */
 export function seriesOf(name: string): string {
   return name.replace(TIME_SUFFIX_PATTERN, '')
 }

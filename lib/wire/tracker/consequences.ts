@@ -26,21 +26,6 @@ export const CONSEQUENCE_MESSAGES = {
   incomplete: 'Not all shards were counted, so more swarms may be affected.',
 }
 
-const FIRST_CLUSTER_VERSION_WITH_PREVIEWS = 10
-
-/**
- * True if the replica that sent `status` is known to honor `dryRun` and `keepOff` in a change. 0.8.0
- * ignores both and makes the change. It also deletes rejected swarms, and its operation OFF does what CLEAR
- * does now. A replica without `raft` is not a member, and refuses every change.
- */
-export function supportsPreviews({
-  raft,
-}: {
-  readonly raft?: { clusterVersion: number } | undefined
-}): boolean {
-  return raft === undefined || raft.clusterVersion >= FIRST_CLUSTER_VERSION_WITH_PREVIEWS
-}
-
 /**
  * Returns the sentences that say what a call rejects and deletes. They are none for a harmless call.
  * `request` is in its JSON form, and `preview` is from its dry run.

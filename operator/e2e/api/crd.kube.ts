@@ -5,7 +5,6 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
-import { runProgram } from '@skep/testing/harness/processes.ts'
 import { CHART_DIR, ROOT } from '../../../tools/chart/generate.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
@@ -104,49 +103,6 @@ describe('a real API server', async () => {
       const done = await server.kubectl([...strict, '-f', '-'], text)
       assert.equal(done.code, 0, done.err)
       assert.doesNotMatch(done.err, /violate PodSecurity/)
-    }
-  })
-
-  test('the chart rejects an upgrade of a cluster of release 0.8.0', async () => {
-    // A failed `helm rollback` brings back the old operator, which rewrites the ConfigMap of a new cluster.
-    for (const [name, version] of Object.entries({
-      old: '0.8.0',
-      unreported: undefined,
-      rewritten: '0.9.0-rc.1',
-    })) {
-      await server.kubectl(['create', 'configmap', `${name}-config`, '--from-literal=cluster-id=a'])
-      const cluster = {
-        apiVersion: 'skep.dev/v1alpha1',
-        kind: 'TrackerCluster',
-        metadata: { name },
-        spec: {},
-      }
-      await server.kubectl(['create', '-f', '-'], JSON.stringify(cluster))
-      const status = JSON.stringify({ status: { version } })
-      await server.kubectl(['patch', 'tc', name, '--subresource=status', '--type=merge', '-p', status])
-    }
-    const keys = ['--from-literal=cluster-id=b', '--from-literal=min-cluster-version=10']
-    await server.kubectl(['create', 'configmap', 'new-config', ...keys])
-    for (const helm of [server.tools.helm3, server.tools.helm4]) {
-      const upgrade = (name: string) =>
-        runProgram([
-          helm,
-          'template',
-          CHART_DIR,
-          '--is-upgrade',
-          '--dry-run=server',
-          '--kubeconfig',
-          server.kubeconfig,
-          '--kube-version=1.35.0',
-          '--set',
-          `image.repository=registry.example/skep,cluster.name=${name}`,
-        ])
-      for (const name of ['new', 'rewritten']) {
-        const current = await upgrade(name)
-        assert.equal(current.code, 0, current.err)
-      }
-      for (const name of ['old', 'unreported'])
-        assert.match((await upgrade(name)).err, /0\.8\.0.*withCredentials.*upgrades\.md/)
     }
   })
 

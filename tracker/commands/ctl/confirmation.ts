@@ -5,7 +5,7 @@ import { createInterface } from 'node:readline/promises'
 import { create, type DescMethod, toJson } from '@bufbuild/protobuf'
 import { ExitError } from '@skep/runtime/command.ts'
 import { type ChangePreview, Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { describeConsequences, supportsPreviews } from '@skep/wire/tracker/consequences.ts'
+import { describeConsequences } from '@skep/wire/tracker/consequences.ts'
 import { CONTROL_METHODS, type ControlMethod } from '@skep/wire/tracker/control-methods.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
 
@@ -33,7 +33,6 @@ export function confirmingClient(
   const confirm = async (method: DescMethod, call: Call, request: object): Promise<void> => {
     const name = method.name as ControlMethod
     const { hasPreview } = CONTROL_METHODS[name]
-    if (hasPreview) await requirePreviews(client)
     const { preview } = hasPreview ? await call({ ...request, dryRun: true }) : {}
     const json = toJson(method.input, create(method.input, request as never)) as object
     const warning = describeConsequences(name, json, preview).join(' ')
@@ -57,20 +56,6 @@ export function confirmingClient(
       return [method.localName, confirmedCall]
     })
   return { ...client, ...Object.fromEntries(calls) }
-}
-
-/** Rejects with `ExitError` if a dry run might change the cluster. */
-async function requirePreviews(client: ClusterClient): Promise<void> {
-  const status = await client.status({})
-  if (supportsPreviews(status)) return
-  const { clusterVersion } = status.raft!
-  throw new ExitError(
-    clusterVersion === 0
-      ? "the change was not made, because the replica has not loaded the cluster's state yet; try again"
-      : `the change was not made, because the cluster version is ${clusterVersion} (0.8.0 or older), ` +
-          "which cannot preview it; use the skep ctl of the cluster's release, " +
-          'or upgrade the cluster (docs/operations/upgrades.md#from-080)',
-  )
 }
 
 /** Asks in the terminal whether to continue. Ctrl-C and Ctrl-D mean no. */

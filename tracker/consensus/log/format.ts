@@ -11,8 +11,6 @@ export function formatFileOf(name: string): string {
 }
 
 export const FORMAT_FILE_CONTENTS = formatFileOf('skep log 3 classic-level')
-/** The format files of release 0.8.0 and older. Format 1 has no checksum. */
-const OLD_FORMAT_FILES = ['skep log 1 classic-level\n', formatFileOf('skep log 2 classic-level')]
 
 /**
  * Returns true if `dir` has a format file. Throws LogFormatUnsupported if it names another format, and
@@ -23,12 +21,6 @@ export function checkLogFormat(dir: string): boolean {
   if (!existsSync(path)) return false
   const found = readFileSync(path, 'utf8')
   if (found === FORMAT_FILE_CONTENTS) return true
-  if (OLD_FORMAT_FILES.includes(found))
-    throw new LogFormatUnsupported(
-      `cannot open ${dir}: it has the log format of release 0.8.0 or older. Nothing was changed. Start it with ` +
-        '0.8.0, run skep ctl snapshot save FILE --with-credentials, and restore the file into an empty data ' +
-        'directory with this release; see docs/operations/upgrades.md.',
-    )
   if (found !== formatFileOf(found.slice(0, found.lastIndexOf(' '))))
     throw new LogDamaged(`${dir}, file FORMAT`, 'the checksum of the FORMAT file does not match')
   throw new LogFormatUnsupported(

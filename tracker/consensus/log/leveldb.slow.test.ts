@@ -161,13 +161,17 @@ test('a directory with another format is rejected, and a flipped bit in the form
     await assert.rejects(openLog(levelDbDisk(dir)), LogDamaged)
   }))
 
-test('a directory of log format 1 is left unchanged, and the error says what to do', () =>
+test('a directory of an earlier format is left unchanged, and the error says what to do', () =>
   withTempDir(async (dir) => {
-    const files = { FORMAT: 'skep log 1 classic-level\n', owner: 'process 1\n', checkpoint: 'checkpoint' }
+    const files = {
+      FORMAT: formatFileOf('skep log 2 classic-level'),
+      owner: 'process 1\n',
+      checkpoint: 'checkpoint',
+    }
     for (const [name, text] of Object.entries(files)) await writeFile(join(dir, name), text)
     await assert.rejects(openLog(levelDbDisk(dir)), {
       name: 'LogFormatUnsupported',
-      message: /0\.8\.0 or older.*--with-credentials/,
+      message: /"skep log 2 .*Nothing was changed. Run the version that wrote it/,
     })
     const after = (await readdir(dir)).map(async (name) => [name, await readFile(join(dir, name), 'utf8')])
     assert.deepEqual(Object.fromEntries(await Promise.all(after)), files)

@@ -208,26 +208,23 @@ test('dialing a port that does not speak TLS reports an error', () =>
     assert.match(a!.peerStatusOf(2)!.lastError, /does not use TLS/)
   }))
 
-for (const format of [1, 2])
-  test(`rejects a replica with frame format ${format}, and says that its release is too old`, () =>
-    withMembers([{}], async (a) => {
-      const old = await openRawConnection(a!.address.port)
-      // Byte 7 of the header is the format version.
-      old.write(new Uint8Array(64).with(4, HELLO_FRAME).with(7, format))
-      assert.equal(await old.nextFrameKind(), 'closed')
-      assert.match(a!.transport.rejectedConnections[0]!.message, /0\.8\.0 or older.*--with-credentials/)
-    }))
-
-test('a dial of a replica that chooses no ALPN protocol says that its release is too old', () =>
+test('closes a connection that sends another frame format', () =>
   withMembers([{}], async (a) => {
-    const tls = { ...pskServerOptions(networkKeysOf(NETWORK_KEY)), ALPNProtocols: undefined }
-    await using old = createTlsServer(tls, (socket) => socket.destroy())
-    await once(old.listen(0, '127.0.0.1'), 'listening')
-    const { port } = old.address() as AddressInfo
+    const other = await openRawConnection(a!.address.port)
+    // Byte 7 of the header is the format version.
+    other.write(new Uint8Array(64).with(4, HELLO_FRAME).with(7, 2))
+    assert.equal(await other.nextFrameKind(), 'closed')
+  }))
+
+test('dialing a replica with another frame format reports an error', () =>
+  withMembers([{}], async (a) => {
+    const tls = { ...pskServerOptions(networkKeysOf(NETWORK_KEY)), ALPNProtocols: ['skep/9'] }
+    await using other = createTlsServer(tls, (socket) => socket.destroy())
+    await once(other.listen(0, '127.0.0.1'), 'listening')
+    const { port } = other.address() as AddressInfo
     a!.transport.setPeers([{ id: 2, name: 'r2', address: { host: '127.0.0.1', port } }])
     await a!.waitUntil(() => a!.peerStatusOf(2)!.lastError !== '')
-    assert.match(a!.peerStatusOf(2)!.detail, /^refused: .*0\.8\.0 or older.*--with-credentials/)
-    assert.partialDeepStrictEqual(a!.transport.rejectedConnections, [{ name: 'r2', outgoing: true }])
+    assert.match(a!.peerStatusOf(2)!.lastError, /another frame format/)
   }))
 
 function encodeTestHello(change: Partial<Hello> = {}): Uint8Array {

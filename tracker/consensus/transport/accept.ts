@@ -12,7 +12,6 @@ import {
   type Frame,
   HELLO_FRAME,
   MAX_BODY_BYTES,
-  OLD_RELEASE_ERROR,
   PING_FRAME,
   PONG_FRAME,
   QUERY_FRAME,
@@ -166,7 +165,6 @@ export class Acceptor {
         clearTimeout(timer)
         this.acceptedConnections.delete(accepted)
         accepted.incomingStreams?.onConnectionLost(reason)
-        if (reason.endsWith(OLD_RELEASE_ERROR)) this.recordRejection({ from, message: OLD_RELEASE_ERROR })
       },
     })
     const accepted: AcceptedConnection = {

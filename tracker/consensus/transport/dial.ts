@@ -3,11 +3,10 @@
 import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
 import { FramedConnection } from './connection.ts'
-import { type Frame, OLD_RELEASE_ERROR } from './frames/frame.ts'
+import type { Frame } from './frames/frame.ts'
 import type { Address } from './frames/types.ts'
 import {
   didHandshakeUsePsk,
-  isServerOfOldRelease,
   isWrongNetworkKeyError,
   type NetworkKeys,
   type Psk,
@@ -39,10 +38,7 @@ export type DialOptions = {
   readonly name?: string
   /** Time limit for each TLS handshake, and then again for the first frame from the peer. */
   readonly timeoutMs?: number
-  /**
-   * Called if the peer accepts none of the network keys, or runs an old release. `key` is the last one that
-   * was tried.
-   */
+  /** Called if the peer accepts none of the network keys. `key` is the last one that was tried. */
   readonly onIncompatible?: (address: Address, failure: DialFailure, key: Psk) => void
 }
 
@@ -102,14 +98,12 @@ export class Dial {
         this.timer.refresh()
         return void this.connect(nextKey)
       }
-      const failure = { message, wrongKey }
-      if (isIncompatible(failure)) options.onIncompatible?.(address, failure, key)
+      if (wrongKey) options.onIncompatible?.(address, { message, wrongKey }, key)
       this.fail(message, wrongKey)
     }
     socket.once('secureConnect', () => {
       if (!didHandshakeUsePsk(socket))
         failHandshake('the peer did not authenticate with the network key', true)
-      else if (isServerOfOldRelease(socket)) failHandshake(OLD_RELEASE_ERROR)
       else this.open()
     })
     socket.on('error', (error) => {
@@ -141,11 +135,6 @@ export class Dial {
   }
 }
 
-/** Returns true if the peer has another network key or runs an old release. An administrator must act. */
-export function isIncompatible({ message, wrongKey }: DialFailure): boolean {
-  return wrongKey || message === OLD_RELEASE_ERROR
-}
-
 export function errorCodeOf(error: Error): string {
   return (error as NodeJS.ErrnoException).code ?? error.message
 }
@@ -155,6 +144,8 @@ function describeDialError(code: string, address: Address): string {
   if (code === 'ECONNREFUSED') return `connection refused by ${formatAddress(address)}`
   if (code === 'ERR_SSL_WRONG_VERSION_NUMBER' || code === 'ERR_SSL_PACKET_LENGTH_TOO_LONG')
     return `${formatAddress(address)} does not use TLS: check that it is a replica port`
+  if (code === 'ERR_SSL_TLSV1_ALERT_NO_APPLICATION_PROTOCOL')
+    return `${formatAddress(address)} uses another frame format: run the same release on both replicas`
   return `${formatAddress(address)}: ${code}`
 }
 

@@ -7,7 +7,7 @@
 
 import { redialBackoffMs } from './backoff.ts'
 import type { FramedConnection } from './connection.ts'
-import { Dial, type DialFailure, type DialOptions, isIncompatible } from './dial.ts'
+import { Dial, type DialFailure, type DialOptions } from './dial.ts'
 import { type Frame, REJECTED_FRAME, WELCOME_FRAME } from './frames/frame.ts'
 import { decodeRejection, isTransientRejection, type Rejection } from './frames/frame-body.ts'
 import type { Address } from './frames/types.ts'
@@ -208,7 +208,7 @@ export class Link {
     }
     const { address, random, maxBackoffMs, onStateChanged } = this.options
     const isRefused =
-      isIncompatible(failure) ||
+      failure.wrongKey ||
       (refusal !== null && this.currentAddress === address && !isTransientRejection(refusal))
     this.state = isRefused ? 'refused' : 'dialing'
     const delayMs = redialBackoffMs(++this.consecutiveDialFailures, isRefused, random(), maxBackoffMs)

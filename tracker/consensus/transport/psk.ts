@@ -123,14 +123,6 @@ export function didHandshakeUsePsk(socket: TLSSocket): boolean {
   return socket.isSessionReused()
 }
 
-/**
- * Returns true if the server chose no ALPN protocol, as releases up to 0.8.0 do. The dialing side has no
- * other evidence, because those releases close the connection without a response to a newer frame.
- */
-export function isServerOfOldRelease(socket: TLSSocket): boolean {
-  return !socket.alpnProtocol
-}
-
 const WRONG_KEY_ERROR_CODES = new Set([
   'ERR_SSL_BINDER_DOES_NOT_VERIFY',
   'ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR',

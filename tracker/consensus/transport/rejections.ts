@@ -2,7 +2,6 @@
 // cluster. A client's claimed name is untrusted and is kept only if it is a valid replica name.
 
 import { keysOf } from '@skep/wire/objects.ts'
-import { isIncompatible } from './dial.ts'
 import type { RejectedConnectionRecord } from './frames/types.ts'
 
 /** Maximum number of rejected connections that are remembered. */
@@ -48,10 +47,10 @@ export class RejectionLog {
     if (this.recentRejections.length > MAX_REJECTION_RECORDS) this.recentRejections.shift()
   }
 
-  /** Clears the records of a wrong key or an old release for a peer that has now connected. */
+  /** Clears the records of a wrong key for a peer that has now connected. */
   clearAuthFailuresOf(from: string, name: string, outgoing = false): void {
     const matching = (r: RejectedConnectionRecord): boolean =>
-      isIncompatible(r) && r.from === from && r.name === name && r.outgoing === outgoing
+      r.wrongKey && r.from === from && r.name === name && r.outgoing === outgoing
     while (this.removeMatching(matching) !== undefined);
   }
 

@@ -233,7 +233,7 @@ export class TcpTransport implements ClusterTransport {
     return this.rejectionLog.recentRejections
   }
 
-  /** Records a dial that failed because the peer has a different network key or runs an old release. */
+  /** Records a dial that failed because the peer has a different network key. */
   recordIncompatible(address: Address, failure: DialFailure, { identity }: Psk, name = ''): void {
     const dial = { from: formatAddress(address), name, identity, outgoing: true }
     this.rejectionLog.add({ ...dial, ...failure }, this.options.now())

@@ -1,7 +1,6 @@
 // Formats and logs warnings about rejected replica-to-replica connections, with suggested fixes.
 
 import type { Logger } from '@skep/runtime/log.ts'
-import { isIncompatible } from '../../consensus/transport/dial.ts'
 import type { RejectedConnectionRecord } from '../../consensus/transport/frames/types.ts'
 import type { ReplicaStatus } from '../../replica-thread/status.ts'
 import { monotonicMs } from '../../threads/state.ts'
@@ -24,10 +23,7 @@ export function rejectedConnectionWarnings({
 function describeRejection(rejection: RejectedConnectionRecord, ownKeyName: string): string {
   const { from, name, message, wrongKey, outgoing } = rejection
   const description = name === '' ? from : outgoing ? `${name} at ${from}` : `${from} (reported name ${name})`
-  if (!wrongKey)
-    return outgoing
-      ? `cannot connect to ${description}: ${message}`
-      : `rejected a connection from ${from}: ${message}`
+  if (!wrongKey) return `rejected a connection from ${from}: ${message}`
   if (outgoing)
     return `${description} has a different network key than this replica (${ownKeyName}); give both the same --network-key-file`
   const keyNames =
@@ -44,13 +40,13 @@ function formatAttempts({ count, sinceMs }: RejectedConnectionRecord): string {
   return `${count} times in ${seconds < 120 ? `${seconds} s` : `${Math.round(seconds / 60)} min`}`
 }
 
-/** Returns a function that logs each replica with a wrong key or an old release once, with rate limiting. */
+/** Returns a function that logs each replica with a wrong key once, with rate limiting. */
 export function createRejectedReplicaWarner(log: Logger): (status: ReplicaStatus) => void {
   const logged = new Set<string>()
   let loggedMs = Number.NEGATIVE_INFINITY
   return ({ rejectedConnections, networkKeyFingerprint }) => {
     const rejected = rejectedConnections
-      .filter(isIncompatible)
+      .filter(({ wrongKey }) => wrongKey)
       .map((rejection) => ({ dial: rejection, who: rejectionKey(rejection) }))
     // Forget replicas that are no longer among the rejected connections, so that they can be logged again.
     for (const key of logged) if (!rejected.some((k) => k.who === key)) logged.delete(key)

@@ -87,7 +87,7 @@ export const EXPORTED_SESSION = defineRecord({
   unusedBits: bits(17),
   isWebPeer: flag,
   resetCount: bits(8),
-  /** The number of time buckets since `notedBucket`. A restore ignores it, and 0.8.0 wrote another value. */
+  /** The number of time buckets since `notedBucket`. A restore ignores it. */
   notedAge: int32,
   port: bits(16),
   isDisplaced: flag,

@@ -28,7 +28,7 @@ export class ClusterVersionUnsupported extends Error {
     if (clusterVersion < MIN_CLUSTER_VERSION)
       throw new ClusterVersionUnsupported(
         `the cluster version is ${clusterVersion}, but this release supports cluster versions from ${MIN_CLUSTER_VERSION}: ` +
-          'save a backup with credentials, and restore it into a new cluster; see docs/operations/upgrades.md',
+          'save a backup with credentials, and restore it into a new cluster; see docs/operations/backup-restore.md',
       )
   }
 }

@@ -8,8 +8,6 @@ import { join } from 'node:path'
 import type { Status } from '@skep/testing/harness/cluster/replicas.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { toFlags } from '@skep/testing/harness/processes.ts'
-import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
-import { runSkep } from '@skep/testing/harness/skep.ts'
 import {
   callControl,
   startTracker,
@@ -51,8 +49,6 @@ const FLAGS_BY_NAME = {
 export type ReplicaName = keyof typeof FLAGS_BY_NAME
 
 type DeploymentOptions = {
-  /** The installation that runs the replicas and `skep ctl`. Defaults to this tree. */
-  readonly tree?: Tree
   /** The directory in which tap.ts stores the frames that the replicas send. */
   readonly tapDir?: string
 }
@@ -84,7 +80,7 @@ export class Deployment implements AsyncDisposable {
 
   /** Starts replicas, and waits until they are ready. */
   async start(names: readonly ReplicaName[], ...moreFlags: string[]): Promise<void> {
-    const { tree, tapDir } = this.options
+    const { tapDir } = this.options
     const tap = ['env', `NODE_OPTIONS=--import=${new URL('tap.ts', import.meta.url)}`, `TAP_DIR=${tapDir}`]
     for (const name of names) {
       const controlPort = await freePort()
@@ -103,7 +99,6 @@ export class Deployment implements AsyncDisposable {
         'raise-cluster-version-after': 'never',
       })
       const tracker = startTracker({
-        tree,
         commandPrefix: tapDir === undefined ? [] : tap,
         dataDir: join(this.folder, name),
         log: join(this.folder, `${name}.log`),
@@ -136,8 +131,6 @@ export class Deployment implements AsyncDisposable {
       `--control-port=${this.running.get(name)!.controlPort}`,
       `--network-key-file=${this.keyFile}`,
     ]
-    const { tree = THIS_TREE } = this.options
-    if (tree !== THIS_TREE) return (await runSkep(['ctl', ...line.split(' '), ...flags], { tree })).trim()
     const { code, out, text } = await ctl(...line.split(' '), ...flags)
     assert.equal(code, 0, `${line}: ${text}`)
     return out.trim()

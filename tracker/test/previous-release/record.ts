@@ -1,7 +1,6 @@
-// Records what a release writes and serves, as testdata/VERSION.tar.zst:
+// Records what this tree writes and serves, as testdata/VERSION.tar.zst:
 //
-//   node tracker/test/previous-release/record.ts             # this tree: backups and data directories
-//   node tracker/test/previous-release/record.ts CHECKOUT    # another installed release: only backups
+//   node tracker/test/previous-release/record.ts
 //
 // Never record a release again to make a test pass.
 
@@ -10,7 +9,7 @@ import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
-import { THIS_TREE, type Tree, treeAt } from '@skep/testing/harness/release.ts'
+import { THIS_TREE } from '@skep/testing/harness/release.ts'
 import { Deployment, type ReplicaName } from './deployment.ts'
 import { replayLog } from './replay.ts'
 import { fillCluster, fillSingle, runCluster, runSingle } from './scenario.ts'
@@ -23,11 +22,11 @@ export type RecordedDataDirs = Awaited<ReturnType<typeof recordDataDirs>>
  * Saves the backup FOLDER/KIND.skep of a private site. Returns its secrets, what it listed, and what the
  * release itself serves after a restore. The standalone tracker's data directory stays as FOLDER/site.
  */
-async function recordBackup(folder: string, tree: Tree, kind: 'standalone' | 'sharded') {
+async function recordBackup(folder: string, kind: 'standalone' | 'sharded') {
   const backup = join(folder, `${kind}.skep`)
   using scratch = fs.mkdtempDisposableSync(join(tmpdir(), 'skep-record-'))
   const saveSite = async () => {
-    await using d = await Deployment.open(join(scratch.path, 'source'), { tree })
+    await using d = await Deployment.open(join(scratch.path, 'source'))
     const name = kind === 'standalone' ? 'single' : 'r2'
     if (kind === 'standalone') await d.start(['single'])
     else {
@@ -43,7 +42,7 @@ async function recordBackup(folder: string, tree: Tree, kind: 'standalone' | 'sh
   const { secrets, listed } = await saveSite()
   if (kind === 'standalone')
     fs.cpSync(join(scratch.path, 'source/single'), join(folder, 'site'), { recursive: true })
-  await using d = await Deployment.open(join(scratch.path, 'restored'), { tree })
+  await using d = await Deployment.open(join(scratch.path, 'restored'))
   const observed = await observeRestore(d, backup, secrets)
   return { secrets, listed, observed }
 }
@@ -74,14 +73,13 @@ async function recordDataDirs(folder: string) {
 }
 
 if (import.meta.main) {
-  const tree = process.argv[2] === undefined ? THIS_TREE : treeAt(process.argv[2])
-  const output = join(import.meta.dirname, `testdata/${tree.version}.tar.zst`)
-  if (fs.existsSync(output)) throw new Error(`cannot record release ${tree.version}: ${output} exists`)
+  const output = join(import.meta.dirname, `testdata/${THIS_TREE.version}.tar.zst`)
+  if (fs.existsSync(output)) throw new Error(`cannot record release ${THIS_TREE.version}: ${output} exists`)
   using folder = fs.mkdtempDisposableSync(join(tmpdir(), 'skep-record-'))
   const recording = {
-    dataDirs: tree === THIS_TREE ? await recordDataDirs(folder.path) : undefined,
-    standalone: await recordBackup(folder.path, tree, 'standalone'),
-    sharded: await recordBackup(folder.path, tree, 'sharded'),
+    dataDirs: await recordDataDirs(folder.path),
+    standalone: await recordBackup(folder.path, 'standalone'),
+    sharded: await recordBackup(folder.path, 'sharded'),
   }
   fs.writeFileSync(join(folder.path, 'expected.json'), JSON.stringify(recording, null, 1))
   // The files `owner` and `LOG` name the machine and its paths.

@@ -29,13 +29,10 @@ for (const release of RECORDED_RELEASES)
       assert.equal(totalsOf(observed.continued).get('issued'), `${FILM_TOTALS.up + 3} ${FILM_TOTALS.down}`)
     })
 
-/** Only the backups of 0.8.0 are supported. */
-const RELEASES_WITH_DATA_DIRS = RECORDED_RELEASES.filter((release) => release !== '0.8.0')
-
-for (const release of RELEASES_WITH_DATA_DIRS)
+for (const release of RECORDED_RELEASES)
   test(`the data directories of ${release} give the same tables and responses`, async (t) => {
     const { folder, dataDirs } = unpackRecording(t, release)
-    await assertSameAsRecorded(folder, dataDirs!)
+    await assertSameAsRecorded(folder, dataDirs)
   })
 
 async function assertSameAsRecorded(folder: string, { secrets, observed, digests }: RecordedDataDirs) {

@@ -12,7 +12,7 @@ type Recording = {
   readonly folder: string
   readonly standalone: RecordedBackup
   readonly sharded: RecordedBackup
-  readonly dataDirs?: RecordedDataDirs
+  readonly dataDirs: RecordedDataDirs
 }
 
 const TESTDATA = join(import.meta.dirname, 'testdata')

@@ -254,7 +254,7 @@ async function continueSessions(d: Deployment, name: ReplicaName, secrets: SiteS
 
 async function peersOf(d: Deployment, name: ReplicaName, infoHash: string): Promise<Row[]> {
   const { peers } = await watchSwarms<{ peers?: Row[] }>(d, name, { infoHashes: [infoHash], peers: true })
-  // The client's name is derived from the peer ID, and 0.8.0 did not list it.
+  // The client's name is not stored, but derived from the peer ID.
   return sorted(peers?.[0]?.peers).map(({ client: _, ...stored }) => stored)
 }
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
-import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
+import { ROOT_TOKEN } from '../../admin/control/fixtures/fixture.ts'
 import { SwarmChangeScanner } from '../../admin/listing/changes.ts'
 import { SwarmFilter } from '../../admin/listing/filter.ts'
 import { sortSwarms } from '../../admin/listing/order.ts'
@@ -74,18 +74,6 @@ test('a preview says that it cannot check the origin or the address of a browser
   )
   await run('access networks add 192.0.2.0/24 --yes')
   assert.match(await run('access networks add 192.0.2.0/24'), /^0 (?!.*reject)/s)
-})
-
-test('nothing is sent to a cluster that would apply a dry run', async (t) => {
-  for (const [clusterVersion, expected] of [
-    [9, /^1 .*cluster version is 9.*upgrades.md#from-080/],
-    [0, /^1 .*try again/],
-  ] as const) {
-    const { port, audits } = await startControlApiFixture(t, { status: { raft: { clusterVersion } } })
-    for (const line of [`access allow add ${FIRST} --keep-off`, 'settings set passkeys=required --yes'])
-      assert.match(await ctlAt(port)(line), expected)
-    assert.deepEqual(audits, [])
-  }
 })
 
 test('adding to a deny list that stays off fails without --keep-off', async (t) => {

@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import * as fc from 'fast-check'
-import { OLD_RELEASE_ERROR } from '../../transport/frames/frame.ts'
 import {
   acceptClusterProposal,
   decodeIdentity,
@@ -69,12 +68,6 @@ test('the replica with the lowest name creates the cluster once all initial memb
     /^wait: .*no response from r2/,
   )
   assert.match(decideStep('r0', {}), /^wait: .*r1, r2/)
-})
-
-test('an empty replica says what to do when another replica runs an old release', () => {
-  const results = { r1: { kind: 'silent', reason: OLD_RELEASE_ERROR } } as const
-  assert.match(decideStep('r0', results), /^wait: .*"r1".*--with-credentials/)
-  assert.match(decideStep('r9', results, [], { neverCreatesCluster: true }), /^wait: .*--with-credentials/)
 })
 
 test('an existing cluster is joined, even by the replica with the lowest name after it lost its disk', () => {

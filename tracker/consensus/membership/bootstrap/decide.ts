@@ -16,7 +16,6 @@
 import type { Message } from '@skep/wire/json.ts'
 import type { Member } from '../../directory/directory.ts'
 import { largestOddUpTo, MAX_VOTERS } from '../../directory/voters.ts'
-import { OLD_RELEASE_ERROR } from '../../transport/frames/frame.ts'
 import type { proposalSchema } from './messages.ts'
 
 /**
@@ -128,8 +127,6 @@ export function nextBootstrapStep(input: BootstrapInput): BootstrapStep {
     return waitStep(
       `${wrongKey.join(', ')}: different network key. All replicas need the same --network-key-file`,
     )
-  const old = [...probeResults].find(([, a]) => a.kind === 'silent' && a.reason === OLD_RELEASE_ERROR)
-  if (old !== undefined) return waitStep(`cannot connect to "${old[0]}": ${OLD_RELEASE_ERROR}`)
   if (input.neverCreatesCluster) return waitStep('no cluster member has responded yet')
   return decideClusterCreation(input)
 }

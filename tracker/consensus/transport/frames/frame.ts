@@ -25,9 +25,6 @@ export const HEADER_BYTES = 64
 export const MAX_FRAME_BYTES = 32 * 1024 * 1024
 export const MAX_BODY_BYTES = MAX_FRAME_BYTES - HEADER_BYTES
 export const FRAME_FORMAT_VERSION = 3
-/** The error for a replica that uses an earlier frame format. */
-export const OLD_RELEASE_ERROR =
-  'that replica runs release 0.8.0 or older, which cannot work with this release. With 0.8.0, run skep ctl snapshot save FILE --with-credentials, and restore the file into a new cluster of this release; see docs/operations/upgrades.md'
 
 /** Frame kind whose body is an encoded raftpb.Message. */
 export const RAFT_MESSAGE_FRAME = 1
@@ -207,8 +204,7 @@ export function writeHeader(
  * The reason why a header is invalid. The connection must then be closed, because the next frame boundary is
  * unknown.
  */
-export type FrameError =
-  'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member' | typeof OLD_RELEASE_ERROR
+export type FrameError = 'not a frame' | 'unknown kind' | 'unknown flags' | 'too long' | 'bad member'
 
 /** Validates the header at `at`. Returns the body length, or the reason why it is invalid. */
 export function bodyLengthOrHeaderError(
@@ -216,9 +212,7 @@ export function bodyLengthOrHeaderError(
   at: number,
   maxBodyBytes: number,
 ): number | FrameError {
-  const format = view.getUint8(at + 7)
-  if (format !== FRAME_FORMAT_VERSION)
-    return format > 0 && format < FRAME_FORMAT_VERSION ? OLD_RELEASE_ERROR : 'not a frame'
+  if (view.getUint8(at + 7) !== FRAME_FORMAT_VERSION) return 'not a frame'
   const kind = view.getUint8(at + 4)
   if (kind === 0 || kind > MAX_FRAME_KIND) return 'unknown kind'
   if ((view.getUint8(at + 6) & ~ALL_FLAGS) !== 0) return 'unknown flags'

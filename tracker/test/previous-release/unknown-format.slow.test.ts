@@ -1,10 +1,11 @@
-// Checks that every command rejects a data directory that 0.8.0 wrote, and changes nothing in it.
+// Checks that every command rejects a data directory with an unknown format, and changes nothing in it.
 
 import assert from 'node:assert/strict'
 import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { LOCAL_FLAGS } from '@skep/testing/harness/tracker.ts'
+import { formatFileOf } from '../../consensus/log/format.ts'
 import { createTempDir, spawnSkep } from '../fixtures/process.ts'
 import { unpackRecording } from './recordings.ts'
 
@@ -16,8 +17,9 @@ function describeFiles(dir: string) {
   })
 }
 
-test('every command rejects a data directory of 0.8.0, names the way and leaves it unchanged', async (t) => {
-  const { folder } = unpackRecording(t, '0.8.0')
+test('every command rejects a data directory with an unknown format, and leaves it unchanged', async (t) => {
+  const { folder } = unpackRecording(t, '0.9.0')
+  fs.writeFileSync(join(folder, 'site/replica/FORMAT'), formatFileOf('skep log 2 classic-level'))
   const backup = join(folder, 'standalone.skep')
   // Each case starts with the place of the replica in the default data directory.
   for (const [place, ...args] of [
@@ -34,7 +36,7 @@ test('every command rejects a data directory of 0.8.0, names the way and leaves 
     fs.cpSync(join(folder, 'site'), join(cwd, 'skep-data', place!), { recursive: true })
     const before = describeFiles(cwd)
     const skep = spawnSkep(t, args, { cwd })
-    await skep.waitForOutput(/0\.8\.0 or older\. Nothing was changed.*--with-credentials.*upgrades\.md/)
+    await skep.waitForOutput(/log format .*skep log 2 .*Nothing was changed\. Run the version that wrote it/)
     const { code } = await skep.ended
     assert.notEqual(code, 0)
     // With this code, the operator keeps the replica's volume.
