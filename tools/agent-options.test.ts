@@ -5,9 +5,9 @@ import { readFileSync } from 'node:fs'
 import { test } from 'node:test'
 import { renderOptionsDocument } from './agent-options.ts'
 
-test('docs/agent-options.md matches the option table (npm run generate -- docs)', () => {
+test('docs/reference/agent-options.md matches the option table (npm run generate -- docs)', () => {
   assert.equal(
-    readFileSync(new URL('../docs/agent-options.md', import.meta.url), 'utf8'),
+    readFileSync(new URL('../docs/reference/agent-options.md', import.meta.url), 'utf8'),
     renderOptionsDocument(),
   )
 })

@@ -1,17 +1,17 @@
-// Generates docs/agent-options.md from the option table and the metrics. Run it with `npm run generate --
-// docs`.
+// Generates docs/reference/agent-options.md from the option table and the metrics. Run it with
+// `npm run generate -- docs`.
 
 import { writeFileSync } from 'node:fs'
 import { renderOptionTables } from '@skep/runtime/options/manual.ts'
 import { AGENT_METRICS } from '../agent/startup/metrics.ts'
 import { AGENT_OPTION_TABLE } from '../agent/startup/options.ts'
 
-/** Returns the full text of docs/agent-options.md. */
+/** Returns the full text of docs/reference/agent-options.md. */
 export function renderOptionsDocument(): string {
   const lines = [
     '# Agent options and metrics',
     '',
-    'This generated page lists every option and metric of [`skep agent`](agent/usage.md). `--help-all` also shows the',
+    'This generated page lists every option and metric of [`skep agent`](../agent/usage.md). `--help-all` also shows the',
     'ranges of the options.',
     '',
     'A flag (`--max-up 2MB`) overrides an environment variable (`SKEP_AGENT_MAX_UP=2MB`), which overrides the YAML or',
@@ -31,4 +31,4 @@ export function renderOptionsDocument(): string {
 }
 
 if (import.meta.main)
-  writeFileSync(new URL('../docs/agent-options.md', import.meta.url), renderOptionsDocument())
+  writeFileSync(new URL('../docs/reference/agent-options.md', import.meta.url), renderOptionsDocument())

@@ -1,5 +1,5 @@
-// The agent's Prometheus metrics, which are also listed in docs/agent-options.md. Label values never come
-// from torrents or peers.
+// The agent's Prometheus metrics, which are also listed in docs/reference/agent-options.md. Label
+// values never come from torrents or peers.
 
 import { defineCounter, defineGauge, type Metric, PROCESS_METRICS } from '@skep/runtime/prometheus.ts'
 import { TORRENT_STATES } from '@skep/wire/agent/control.ts'

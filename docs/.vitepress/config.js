@@ -26,7 +26,7 @@ function sidebar() {
       })),
     }))
   const decisions = readdirSync(new URL('decisions', DOCS))
-    .filter((file) => /^\d/.test(file))
+    .filter((file) => file !== 'README.md')
     .sort()
     .map((file) => ({ text: /^# (.*)/.exec(read(`decisions/${file}`))[1], link: `/decisions/${file}` }))
   return [...groups, { text: 'Decisions', collapsed: true, items: decisions }]

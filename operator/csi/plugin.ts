@@ -1,5 +1,5 @@
 // `skep operator csi-plugin`: the CSI node plugin that mounts Torrents into pods as ephemeral inline volumes
-// (docs/decisions/0054-csi-volumes.md). One Unix socket serves the kubelet's plugin registration and CSI.
+// (docs/decisions/csi-volumes.md). One Unix socket serves the kubelet's plugin registration and CSI.
 
 import { once } from 'node:events'
 import { existsSync, rmSync } from 'node:fs'

@@ -1,7 +1,7 @@
 // Decisions about owned objects that precede any step: the bootstrap mode, the initial size of a new
 // StatefulSet, and whether pods may start. observe.ts compares the live objects with those built from these
 // decisions. The rules ensure that a second cluster is never bootstrapped under the same name; see
-// docs/decisions/0006-operator-bootstrap.md.
+// docs/decisions/operator-bootstrap.md.
 
 import { withSpecDefaults } from '../api/defaults.ts'
 import type { BootstrapMode, ObservedInputs } from '../api/observed.ts'

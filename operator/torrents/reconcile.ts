@@ -1,5 +1,5 @@
 // Reconciles all Torrents together, so that each agent is polled once: observe, plan, store the status, then
-// send the commands. The decisions are in plan/torrents (docs/decisions/0041-datasets.md).
+// send the commands. The decisions are in plan/torrents (docs/decisions/datasets.md).
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { DatasetSource } from '@skep/wire/agent/datasets.ts'

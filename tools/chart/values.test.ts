@@ -59,7 +59,7 @@ test('alerts and the dashboard query only exported metrics', () => {
   const exported = new Set(
     [
       read(ROOT, 'docs/reference/metrics.md'),
-      read(ROOT, 'docs/agent-options.md'),
+      read(ROOT, 'docs/reference/agent-options.md'),
       read(ROOT, 'operator/metrics.ts'),
     ].flatMap((text) => [...text.matchAll(/[`'](skep_[a-z_]+)[`']/g)].map((m) => m[1]!)),
   )

@@ -1,6 +1,6 @@
 // Checks that no request takes effect long after it reached a member. Its client may have given up, retried
 // at another member and moved on, and the old request would then undo a newer one
-// (docs/decisions/0032-shedding-and-deadlines.md).
+// (docs/decisions/shedding-and-deadlines.md).
 
 import { MIN_STALL_MS } from '../threads/stall-detector.ts'
 import { MAX_MISSED_KEEPALIVES } from '../threads/timeouts.ts'

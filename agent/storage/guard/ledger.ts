@@ -1,5 +1,5 @@
 // A torrent's ledger: where each of its files is, and what the agent may do with it. See
-// docs/decisions/0029-file-ownership.md.
+// docs/decisions/file-ownership.md.
 //
 // The state database stores a ledger in parts, so that a change rewrites little. Most changes are synced in
 // the background, so a power failure can lose those of the last second. A lost record only makes the agent

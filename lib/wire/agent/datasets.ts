@@ -1,6 +1,6 @@
 // The control commands through which the Kubernetes operator manages datasets on an agent, and their results.
 // A dataset is the content of a Torrent resource. Each of its versions is a private hybrid torrent
-// (docs/decisions/0041-datasets.md).
+// (docs/decisions/datasets.md).
 
 import * as v from 'valibot'
 import { integer, type Parsed } from '../json.ts'

@@ -1,4 +1,4 @@
-// Derives the secret swarm ID of a dataset (docs/decisions/0041-datasets.md). The caller supplies HMAC, such
+// Derives the secret swarm ID of a dataset (docs/decisions/datasets.md). The caller supplies HMAC, such
 // as `createHmac` of node:crypto.
 
 import { INFO_HASH_BYTES } from '../bittorrent/info-hash.ts'

@@ -1,4 +1,4 @@
-// Keeps all shards in step with shard 0 (docs/decisions/0051-configuration-across-shards.md).
+// Keeps all shards in step with shard 0 (docs/decisions/configuration-across-shards.md).
 // Shard 0's leader copies its changes, a change waits for the copies, and a replica of another shard rejects
 // clients permanently only while it holds a configuration lease.
 

@@ -1,5 +1,5 @@
 // An administrator who adds and revokes passkeys as the control API does, and then checks at every replica
-// that the acknowledged change is in effect (docs/decisions/0051-configuration-across-shards.md).
+// that the acknowledged change is in effect (docs/decisions/configuration-across-shards.md).
 
 import assert from 'node:assert/strict'
 import { ADMITTED, UNAUTHORIZED } from '../../announce/outcomes.ts'

@@ -1,5 +1,5 @@
 // Passkey accounting: applies the announces of passkeys in the state machine, identically on every member
-// (docs/decisions/0033-accounting-by-session.md). records/accounting.ts declares the records.
+// (docs/decisions/accounting-by-session.md). records/accounting.ts declares the records.
 //
 // A client of a passkey is in two tables:
 // - Its *session* (sessions.ts) exists while it is in a swarm, and takes a place under the passkey's peer

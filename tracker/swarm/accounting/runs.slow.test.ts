@@ -1,4 +1,4 @@
-// Tests the accounting model as a property (docs/decisions/0033-accounting-by-session.md). Simulated clients
+// Tests the accounting model as a property (docs/decisions/accounting-by-session.md). Simulated clients
 // that know their true totals announce over a network that loses, duplicates and reorders requests.
 // Set SKEP_ACCOUNTING_SEEDS for a longer run.
 

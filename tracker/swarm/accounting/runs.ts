@@ -1,4 +1,4 @@
-// Decides how many bytes an announce adds to a user's totals (docs/decisions/0033-accounting-by-session.md).
+// Decides how many bytes an announce adds to a user's totals (docs/decisions/accounting-by-session.md).
 // This module is pure; ledger.ts stores the runs.
 //
 // A run is one client's work on one torrent. Its totals start at zero and grow until `stopped` (BEP 3).

@@ -1,4 +1,4 @@
-// Tests seed time and peer limits as properties (docs/decisions/0033-accounting-by-session.md). Simulated
+// Tests seed time and peer limits as properties (docs/decisions/accounting-by-session.md). Simulated
 // clients share addresses and ports, move, sleep, lose data, stop, and crash, while their table fails over,
 // moves to another shard or is restored. A consumer adds up the feeds. Set SKEP_ACCOUNTING_SEEDS for a longer
 // run.

@@ -1,5 +1,5 @@
 // Copies shard 0's configuration to another shard: settings, keys, access lists, credentials and hybrid
-// torrents (docs/decisions/0051-configuration-across-shards.md). Shard 0 counts its changes in a version, and
+// torrents (docs/decisions/configuration-across-shards.md). Shard 0 counts its changes in a version, and
 // stamps each record or page with the version of its last change, so that only the changes are sent.
 //
 // Versions are comparable only within an epoch. Shard 0 starts a random new one when it may have lost
