@@ -22,7 +22,7 @@ test('generates every value in the tables of the limits page', () => {
 
 test('the other pages give the default size of the transfer feed', () => {
   const lines = /^\| Transfer feed lines \| [\d,]+ \| ([\d,]+)/m.exec(page)![1]
-  for (const path of ['../concepts/security.md', '../operations/private-tracker.md'])
+  for (const path of ['fairness.md', '../operations/private-tracker.md'])
     assert.match(
       readFileSync(new URL(path, LIMITS_PAGE), 'utf8'),
       new RegExp(`${lines} (lines )?by default`),

@@ -1,5 +1,5 @@
 // Tests that one client cannot lock out another. Each row fills a bounded resource of a real tracker or agent
-// and then uses it as another client. The rows are named as in the table in docs/concepts/security.md.
+// and then uses it as another client. The rows are named as in the table in docs/reference/fairness.md.
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
@@ -191,11 +191,11 @@ const ROWS_BY_RESOURCE: Readonly<Record<string, Row>> = {
 }
 
 test('a client that fills a bounded resource does not lock out another client', async (t) => {
-  const docs = readFileSync(new URL('../../docs/concepts/security.md', import.meta.url), 'utf8')
+  const docs = readFileSync(new URL('../../docs/reference/fairness.md', import.meta.url), 'utf8')
   const world = await startTrackerAndAgent(t)
   for (const [resource, run] of Object.entries(ROWS_BY_RESOURCE))
     await t.test(resource, { timeout: 120_000 }, async (row) => {
       await run(row, world)
-      assert.ok(docs.includes(`| ${resource} |`), `the security model does not list "${resource}"`)
+      assert.ok(docs.includes(`| ${resource} |`), `the reference does not list "${resource}"`)
     })
 })

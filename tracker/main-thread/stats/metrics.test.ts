@@ -10,9 +10,9 @@ import { CONTROL_COUNTER_HELP, createControlCounters } from '../../admin/control
 import { ANNOUNCE_REQUEST, RequestCounts, RPC, sumRequestCounts } from '../../announce/counts.ts'
 import { OUTCOME_HELP, SHED } from '../../announce/outcomes.ts'
 import { createHttpCounters, HTTP_COUNTER_HELP } from '../../frontend/http/request/counters.ts'
-import { sumCounters, UDP_COUNTER_HELP, UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
+import { sumCounters, UDP_COUNTER_NAMES } from '../../frontend/udp/socket/counters.ts'
 import { createWebCounts, WEB_COUNTERS } from '../../frontend/ws/connection/counters.ts'
-import { COUNTER_HELP, COUNTER_NAMES } from '../../swarm/records/counters.ts'
+import { COUNTER_NAMES } from '../../swarm/records/counters.ts'
 import { createMetrics, METRICS, snakeCase } from './metrics.ts'
 import type { LocalStats, ReplicaStats } from './stats.ts'
 
@@ -207,22 +207,20 @@ const METRICS_DOC_URL = new URL('../../../docs/reference/metrics.md', import.met
 const GENERATED_LIST_MARKER =
   '<!-- list: written by REWRITE=1 node --test tracker/main-thread/stats/metrics.test.ts -->'
 
+const EVENT_SOURCE_BY_METRIC: Record<keyof typeof EVENT_LABELS_BY_METRIC, string> = {
+  skep_udp_events_total: 'frontend/udp/socket/counters.ts',
+  skep_http_events_total: 'frontend/http/request/counters.ts',
+  skep_websocket_events_total: 'frontend/ws/connection/counters.ts',
+  skep_control_events_total: 'admin/control/server.ts',
+  skep_table_events_total: 'swarm/records/counters.ts',
+}
+
 function formatMetricList(): string {
   const rows = METRICS.map(({ name, kind, labelNames = [], help }) => {
     const labels = labelNames.map((label) => `\`${label}\``).join(', ')
     return `| \`${name}\` | ${kind}${labels && ` by ${labels}`} | ${help} |`
   })
   const passkeys = PASSKEY_METRICS.map(({ name, kind, help }) => `| \`${name}\` | ${kind} | ${help} |`)
-  const events = (
-    title: string,
-    metric: keyof typeof EVENT_LABELS_BY_METRIC,
-    help: Record<string, string>,
-  ): string[] => [
-    `\n### ${title} events\n\nValues of the \`event\` label of \`${metric}\`.\n`,
-    ...Object.entries(help)
-      .filter(([name]) => (EVENT_LABELS_BY_METRIC[metric] as readonly string[]).includes(snakeCase(name)))
-      .map(([name, text]) => `- \`${snakeCase(name)}\`: ${text}`),
-  ]
   return [
     '| metric | kind | meaning |\n| --- | --- | --- |',
     ...rows,
@@ -231,11 +229,8 @@ function formatMetricList(): string {
     ...passkeys,
     '\n### Outcomes\n\nValues of the `outcome` label. `protocol` is `udp`, `multicast`, `http`, `rpc` or `websocket`. Each request is counted once, by the replica that received it. A WebSocket announce for another shard is counted by the replica that owns its torrent.\n',
     ...Object.entries(OUTCOME_HELP).map(([name, text]) => `- \`${name}\`: ${text}`),
-    ...events('UDP', 'skep_udp_events_total', UDP_COUNTER_HELP),
-    ...events('HTTP', 'skep_http_events_total', HTTP_COUNTER_HELP),
-    ...events('WebSocket', 'skep_websocket_events_total', WEB_COUNTERS),
-    ...events('Control API', 'skep_control_events_total', CONTROL_COUNTER_HELP),
-    ...events('Swarm table', 'skep_table_events_total', COUNTER_HELP),
+    '\n### Events\n\nThe `event` label counts details for debugging. Each value is described where it is declared, in camelCase:\n',
+    ...Object.entries(EVENT_SOURCE_BY_METRIC).map(([name, path]) => `- [\`${name}\`](../../tracker/${path})`),
     '',
   ].join('\n')
 }

@@ -4,7 +4,7 @@
  * Help text of each event counter. Backups store the counters in this order, so add new ones only at the
  * end.
  */
-export const COUNTER_HELP = {
+const COUNTER_HELP = {
   joins: 'Peers added to a swarm',
   leaves: 'Peers removed by a stopped event or a closed WebSocket',
   completions: 'Completed downloads',

@@ -5,7 +5,7 @@
  * The meaning of each counter, in buffer order. Keys that end in `Now` are gauges, and the others only
  * increase.
  */
-export const UDP_COUNTER_HELP = {
+const UDP_COUNTER_HELP = {
   received: 'Datagrams received',
   responses: 'Responses passed to the kernel',
   connects: 'Connect requests',
