@@ -1,4 +1,4 @@
-// Checks the links in all Markdown files, and the names in the tour. docs.slow.test.ts runs the tour.
+// Checks the links in all Markdown files, the requirements and the tour. docs.slow.test.ts runs the tour.
 
 import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
@@ -59,6 +59,15 @@ test('links to sections name headings that exist', () => {
       if (!anchorsOf(target).includes(anchor!)) broken.push(`${page} links to ${target}#${anchor}`)
     }
   assert.deepEqual(broken, [])
+})
+
+test('each requirement says where to see it, and links to a test', () => {
+  const rows = readProse('docs/concepts/requirements.md').match(/^\| (?!Requirement|---).*/gm)!
+  const evidence = /^\|.+\|.+\| .+; \[.+\]\(\S+(\.(test|spec)\.ts|\/(e2e|fuzz)\/\S+\.ts)\) \|$/
+  assert.deepEqual(
+    rows.filter((row) => !evidence.test(row)),
+    [],
+  )
 })
 
 test('each section of the tour links to one source file, which has the names that it quotes', () => {
