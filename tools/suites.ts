@@ -76,6 +76,10 @@ export const SUITES: Readonly<Record<string, Readonly<Record<string, Suite>>>> =
       'tools/limits.ts',
     ],
     demo: ["The README's recording of the demo", 'pwa/e2e/demo-recording.ts'],
+    failover: [
+      "The README's chart of a k6 run across a killed leader",
+      'load/bench/cluster/failover-chart.ts',
+    ],
     manifests: ['The CRDs, manifests/ and the generated files of the chart', 'tools/chart/generate.ts'],
     proto: ['The protobuf code', 'tools/proto.ts'],
     screenshots: ['Screenshots of every screen of the web UI', 'pwa/e2e/screenshots.ts'],
