@@ -170,6 +170,15 @@ for (let seed = 1; seed <= SEED_COUNT; seed++) {
     }
   })
 
+  test(`a log that is set aside replaces no earlier one (seed ${seed})`, async () => {
+    const log = (await runFrom(path, history[0]!.files, 1, 'kill')).get('state.db-wal')!
+    const later = await runFrom(path, history.at(-1)!.files, 0, 'stop')
+    const earlier = Buffer.from('an earlier log')
+    await claimsAfterStart(path, new Map(later).set('state.db-wal', log).set('state.db.unused-wal', earlier))
+    assert.ok(readFileSync(`${path}.unused-wal`).equals(earlier), 'the earlier log is gone')
+    assert.ok(readFileSync(`${path}.unused-wal.2`).equals(log))
+  })
+
   test(`a log that continues the database is applied with any commit file (seed ${seed})`, async () => {
     const files = await runFrom(path, history[1]!.files, 3, 'kill')
     const torrents = metainfoIn(path)

@@ -63,7 +63,9 @@ export async function createEmptyState(path: string): Promise<void> {
 /** SQLite would otherwise apply the log, and mix the pages of two databases. */
 function setLogAside(path: string): void {
   rmSync(`${path}.spare`, { force: true })
-  renameSync(`${path}-wal`, `${path}.unused-wal`)
+  let target = `${path}.unused-wal`
+  for (let number = 2; existsSync(target); number++) target = `${path}.unused-wal.${number}`
+  renameSync(`${path}-wal`, target)
 }
 
 /** The main file and the copy can show that the commit file is outdated, and the log with it. */
