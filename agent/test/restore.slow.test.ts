@@ -76,7 +76,7 @@ describe('on a new machine', OPTIONS, () => {
     const { url } = await f.client.request({ command: 'link', torrent: first!.infoHash, enabled: true })
     const passwords = await createPasswords(f)
     // rsync fails if a file of the running agent vanishes.
-    runScript(f, `mkdir new; set +e; ${MOVE} test -s NEW_HOST:DATA_DIR/state.db-wal`)
+    runScript(f, `set +e; ${MOVE} test -s NEW_HOST:DATA_DIR/state.db-wal`)
     for (const torrent of later) await f.addAndDownload(torrent)
     await run(f, `${MOVE} rm -r DATA_DIR DOWNLOAD_DIR; mv new/* .`)
     await f.restartAgent({ qbittorrentApi: true })
