@@ -15,6 +15,7 @@ import {
 import { createTorrent } from '../create/create.ts'
 import { OriginError } from '../origin/client.ts'
 import { OriginFetch } from '../origin/fetch.ts'
+import { MAX_MS_WITHOUT_SOURCE } from '../session/policy/space-rank.ts'
 import type { Session } from '../session/session.ts'
 import { readTorrent, type TorrentSource } from '../session/sources.ts'
 import { CommandError } from '../session/state/command-error.ts'
@@ -22,6 +23,7 @@ import { errorOfProblem } from '../session/state/errors.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { isDiskFullError } from '../storage/fs/free-space.ts'
+import { SpaceShortageError } from '../storage/fs/space-reserve.ts'
 import { writeFileAtomic } from '../storage/fs/state-files.ts'
 import { type ClaimSpace, DatasetFiles, removeTree, storedFilesOf } from './files.ts'
 import { fetchSource } from './origin.ts'
@@ -80,8 +82,8 @@ export class Dataset {
     this.session = session
     const { spaceReserve } = session.context.peerManager.disk
     // The writers are one group, because a fetch replaces a stalled download.
-    this.claimSpace = (writer, neededBytes) =>
-      spaceReserve.claim(writer, { directory: datasetDir, neededBytes, group: spec.name })
+    this.claimSpace = (writer, neededBytes, download) =>
+      spaceReserve.claim(writer, { directory: datasetDir, neededBytes, group: spec.name, download })
     this.files = new DatasetFiles(datasetDir, spec.name)
     this.fetchesEnded = this.discardFetchedFiles()
   }
@@ -212,7 +214,7 @@ export class Dataset {
     }
     try {
       // During a check, the missing bytes are unknown, and the previous claim stays.
-      if (state !== 'checking') await this.claimSpace(infoHash, version.progress.leftBytes)
+      if (state !== 'checking') await this.claimSpaceToDownload(version)
     } catch (error) {
       await this.session.pause([version])
       // A running fetch uses the space instead, and reports its own failure.
@@ -232,6 +234,20 @@ export class Dataset {
     this.history = [infoHash, ...this.history.filter((other) => other !== infoHash)]
     await this.cleanUpAndSave()
     this.visible = { infoHash, checkedAtMs: performance.now() }
+  }
+
+  /** A stalled version gives way to other writers, and looks for peers while it fits by itself. */
+  private async claimSpaceToDownload({ record, progress, swarm }: TorrentHandle): Promise<void> {
+    const isStalled = swarm.run?.bestSource === 'none' && swarm.activity.inactiveMs >= MAX_MS_WITHOUT_SOURCE
+    if (!isStalled) return await this.claimSpace(record.infoHash, progress.leftBytes)
+    await this.claimSpace(record.infoHash, progress.leftBytes, {
+      name: record.name,
+      rank: () => ({ isStalled, order: [Number.MAX_SAFE_INTEGER] }),
+      onReview() {},
+      async whenWritten() {},
+    }).catch((error) => {
+      if (!(error instanceof SpaceShortageError && error.kind === 'claimed')) throw error
+    })
   }
 
   /**

@@ -15,6 +15,7 @@ import type { ContentFile, Contents } from '@skep/wire/bittorrent/contents.ts'
 import type { TorrentHandle } from '../session/torrent-handle.ts'
 import { fsyncDirectory } from '../storage/fs/atomic-write.ts'
 import { exists, sameInode, statRegularFile, statRegularFiles } from '../storage/fs/file-state.ts'
+import type { Download } from '../storage/fs/space-reserve.ts'
 import { makeFolder, makePrivateFolder } from '../storage/fs/state-files.ts'
 import { preferredFilePaths } from '../storage/ownership/place.ts'
 
@@ -22,7 +23,7 @@ export const STORE_DIR_NAME = '.store'
 const INFO_HASH_PATTERN = /^[0-9a-f]{40}$/
 
 /** Claims the bytes that one of a dataset's writers has yet to write. See `SpaceReserve.claim`. */
-export type ClaimSpace = (writer: string, neededBytes: number) => Promise<void>
+export type ClaimSpace = (writer: string, neededBytes: number, download?: Download) => Promise<void>
 
 /** A file of a complete version. `path` is below the version's directory, and `storedAt` is absolute. */
 export type StoredFile = { readonly file: ContentFile; readonly path: string; readonly storedAt: string }

@@ -58,6 +58,8 @@ export type TorrentRunOptions = StoreOptions & {
   readonly isUnlisted?: boolean
   /** If set, the download waits while its missing pieces do not fit beside the reserve of free space. */
   readonly rankForSpace?: ((run: TorrentRun) => DownloadRank) | undefined
+  /** The writer whose claim of space the run takes over. By default, it has its own. */
+  readonly spaceWriter?: object
   readonly events: TorrentRunCallbacks
 }
 
@@ -94,6 +96,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
   hasChangedFiles = false
   private completionSaveCount = 0
   private readonly rankForSpace: TorrentRunOptions['rankForSpace']
+  private readonly spaceWriter: object
   /** Set while the download may not write, because its claim of space does not hold. */
   spaceShortage: SpaceShortageError | null = null
   /** True if the shortage is no problem yet: others have the space, and no peer has a wanted piece. */
@@ -134,6 +137,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     this.events = options.events
     this.admitsPeer = options.admitsPeer ?? (() => true)
     this.rankForSpace = options.rankForSpace
+    this.spaceWriter = options.spaceWriter ?? this
     this.store = store
     this.effects = this.createEffects()
     this.torrent = new Torrent(options.contents, store.have, Math.random, {
@@ -200,7 +204,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     // The ranking needs regular samples, also while there is enough space.
     if (wantedCount > 0) rankForSpace(this)
     await store
-      .claimSpace(this, wantedCount, {
+      .claimSpace(this.spaceWriter, wantedCount, {
         name: this.contents.name,
         rank: () => rankForSpace(this),
         onReview: (shortage) => store === this.store && this.areFilesOpen && this.setSpaceShortage(shortage),
@@ -265,7 +269,7 @@ export class TorrentRun extends Swarm implements PeerOwner {
     for (const changed of this.mediaStreamWakeups) changed()
     const closed = this.store.close()
     this.roots?.cancelWaiting()
-    await closed.finally(() => this.resources.disk.spaceReserve.release(this))
+    await closed.finally(() => this.resources.disk.spaceReserve.release(this.spaceWriter))
     // The store finishes the writes that have begun, but no longer reports them.
     if (!this.torrent.hasAllPieces && this.store.missingPieceCount === 0) this.events.onAllDownloaded?.()
   }

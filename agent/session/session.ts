@@ -158,7 +158,11 @@ export class Session {
   }
 
   private async startTorrents(entries: readonly TorrentHandle[]): Promise<void> {
-    for (const entry of entries) await this.waitForTurnToStart(entry)
+    await Promise.all(entries.map(({ swarm }) => swarm.claimSpaceBeforeStart()))
+    for (const entry of entries) {
+      await this.waitForTurnToStart(entry)
+      void entry.whenIdle().then(() => entry.swarm.releaseUnusedSpace())
+    }
   }
 
   /** Returns the bytes that the agent has ever transferred, also for torrents that it no longer has. */

@@ -30,6 +30,7 @@ import { isWritableRole, OwnershipLedger } from '../storage/guard/ledger.ts'
 import { deletePartsFile } from '../storage/guard/paths.ts'
 import { contentDigestOf, firstPathComponent } from '../storage/guard/registry.ts'
 import { hash } from '../storage/io/hashing/hash.ts'
+import { measureNeededBytes } from '../storage/io/needed-space.ts'
 import { encodeResumeData } from '../storage/io/resume.ts'
 import type { TorrentFilesContext } from '../storage/ownership/inspect.ts'
 import {
@@ -245,6 +246,15 @@ export class TorrentFiles {
     const have = (await loadResumeData(contents, this.saved))?.have ?? null
     if (have !== null && countSetBits(have) < contents.piecesCount) await this.loadContents()
     return have
+  }
+
+  /** Returns the bytes that the download still needs by its resume data, or 0 if it has no piece yet. */
+  async measureBegunDownload(): Promise<number> {
+    const have = await this.loadSavedBitfield()
+    if (have === null || countSetBits(have) === 0) return 0
+    const [contents, priorities] = [await this.readContents(), this.owner.record.files]
+    const skippedFiles = new Set(contents.files.keys().filter((file) => priorities[file] === 'skip'))
+    return await measureNeededBytes({ layout: new FileLayout(contents), skippedFiles }, this.ledger, have)
   }
 
   /**

@@ -21,7 +21,7 @@ import {
 import type { Facts, Phase } from './plan/plan.ts'
 import { TorrentActivity } from './policy/activity.ts'
 import { queueOrderOf } from './policy/queue.ts'
-import { SpaceRanking } from './policy/space-rank.ts'
+import { rankInQueue, SpaceRanking } from './policy/space-rank.ts'
 import { Recipients } from './recipients.ts'
 import { buildTorrentFile, fetchExactSource, peersInMagnetLink, type TorrentSource } from './sources.ts'
 import { failureOf, notRunningError } from './state/errors.ts'
@@ -414,8 +414,8 @@ export class TorrentSwarm {
       infoHashes: this.infoHashes,
       admitsPeer: (address) => this.admitsPeer(address),
       isUnlisted: this.isUnlisted,
-      // A dataset claims the space for its torrents.
-      rankForSpace: isInDataset || record.published ? undefined : this.createSpaceRanking(),
+      rankForSpace: this.claimsSpace ? this.createSpaceRanking() : undefined,
+      spaceWriter: this,
       magnet: this.metadataDownload,
       folder: record.folder,
       filePriorities: numericFilePriorities(contents, record.files),
@@ -456,6 +456,36 @@ export class TorrentSwarm {
     // Announce `completed` only for data that was downloaded, not for files that already existed.
     this.wasFoundComplete = hasAllPieces && this.record.completedEvent === 'waiting'
     if (this.wasFoundComplete) void model.updateRecordQuietly({ completedEvent: 'done' })
+  }
+
+  /** A dataset claims the space for its torrents. */
+  private get claimsSpace(): boolean {
+    return this.record.datasetRole === null && !this.record.published
+  }
+
+  /**
+   * Claims the space of a begun download before its first check, so that no later download takes it
+   * meanwhile. The run takes the claim over. It never rejects, because the check reports any error.
+   */
+  async claimSpaceBeforeStart(): Promise<void> {
+    const { model, record } = this
+    if (!this.claimsSpace || !model.shouldRun || record.completedAt !== null) return
+    const neededBytes = await model.files?.measureBegunDownload().catch(() => 0)
+    if (!neededBytes || this.run !== null) return
+    const download = {
+      name: record.name,
+      rank: () => rankInQueue(this.record.forced, queueOrderOf(this)),
+      onReview() {},
+      async whenWritten() {},
+    }
+    await model.context.peerManager.disk.spaceReserve
+      .claim(this, { directory: record.folder, neededBytes, download })
+      .catch(() => {})
+  }
+
+  /** Ends the claim of `claimSpaceBeforeStart` if the torrent has not started. */
+  releaseUnusedSpace(): void {
+    if (this.run === null) this.model.context.peerManager.disk.spaceReserve.release(this)
   }
 
   private createSpaceRanking(): TorrentRunOptions['rankForSpace'] {

@@ -301,7 +301,7 @@ export class TorrentStore implements MemoryConsumer {
     return this.disk.spaceReserve.claim(writer, {
       directory: this.fileSet.fileGuard.ledger.root,
       neededBytes: wantedCount * this.pieceLengthBytes,
-      measure: () => measureNeededBytes(this.fileSet, this.have),
+      measure: () => measureNeededBytes(this.fileSet, this.fileSet.fileGuard.ledger, this.have),
       download,
     })
   }

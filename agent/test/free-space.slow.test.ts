@@ -2,11 +2,13 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { randomBytes } from 'node:crypto'
+import { hash, randomBytes } from 'node:crypto'
 import { mkdirSync, readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { describe, type TestContext, test } from 'node:test'
 import type { TorrentRow } from '@skep/wire/agent/control.ts'
+import { encode } from '@skep/wire/bittorrent/bencode.ts'
+import { TorrentFiles } from '../session/torrent-files.ts'
 import type { AgentConfig } from '../startup/options.ts'
 import { mountExt4, NEEDS_ROOT } from './fixtures/disks.ts'
 import { Fixture } from './fixtures/ownership.ts'
@@ -113,6 +115,48 @@ describe('the reserve of free space', { ...NEEDS_ROOT, concurrency: true }, () =
     await assertWaits(first, /such as "second"/)
     await f.client.request({ command: 'resume', torrents: [first.infoHash], force: true })
     await assertWaits(second, /such as "first"/)
+  })
+
+  test('keeps the place of a begun download while it is checked after a restart', async (t) => {
+    const { f, restart, assertWaits } = await startOnSmallDisk(t)
+    const [older, newer] = [torrentOf('older', 7), torrentOf('newer', 5)]
+    for (const torrent of [older, newer]) await f.addAndCheck(torrent)
+    await f.fetchFromSeeder(older, 128)
+    const check = Promise.withResolvers<void>()
+    const { folderToCheck } = TorrentFiles.prototype
+    t.mock.method(TorrentFiles.prototype, 'folderToCheck', async function (this: TorrentFiles) {
+      if (this.loadedContents?.name === older.name) await check.promise
+      return await folderToCheck.call(this)
+    })
+    try {
+      await restart()
+      await f.connectSeeder(newer)
+      await f.waitForState(newer, ({ problem, progress }) => problem !== null || progress > 0)
+      assert.equal((await f.waitForState(newer, () => true)).progress, 0)
+      await assertWaits(newer, /such as "older"/)
+    } finally {
+      check.resolve()
+    }
+    await f.runAndWaitForCheck('pause', older)
+    await f.assertComplete(newer)
+  })
+
+  test('gives the space of a stalled dataset to a download', async (t) => {
+    const { f, path, restart } = await startOnSmallDisk(t)
+    await restart({ datasetDir: join(path, 'datasets'), downloadDir: join(path, 'downloads') })
+    const files = [{ length: 9 * MIB, path: ['weights'] }]
+    const info = { name: 'team.model', private: 1, files, 'piece length': MIB, pieces: randomBytes(9 * 20) }
+    const dataset = { infoHash: hash('sha1', encode(info)) }
+    const spec = { ...dataset, name: 'team/model', fetchId: null, keepVersions: 1, retainFiles: false }
+    await f.client.request({ command: 'dataset-set', ...spec, torrent: encode({ info }).toBase64() })
+    await f.waitForState(dataset, 'downloading')
+    const film = torrentOf('film', 3)
+    await f.addAndCheck(film)
+    await f.connectSeeder(film)
+    await f.assertComplete(film)
+    await f.waitForState(dataset, 'paused')
+    await f.removeWithData(film)
+    await f.waitForState(dataset, 'downloading')
   })
 
   test('claims the largest file for a move between two mounts of one disk', async (t) => {

@@ -7,7 +7,7 @@
 import type { DownloadRank } from '../../storage/fs/space-reserve.ts'
 
 /** A download keeps its rank this long after its last data, and after a start if it has some already. */
-const MAX_MS_WITHOUT_SOURCE = 10_000
+export const MAX_MS_WITHOUT_SOURCE = 10_000
 const MAX_MS_WITH_SILENT_SOURCE = 30_000
 /** A longer gap between two samples means that the download was suspended, or that the clock was set. */
 const MAX_SAMPLE_GAP_MS = 5000
@@ -20,6 +20,11 @@ export type SpaceSample = {
   readonly hasSpace: boolean
   readonly isForced: boolean
   readonly queueOrder: number
+}
+
+/** Returns the rank of a download that can run. */
+export function rankInQueue(isForced: boolean, queueOrder: number): DownloadRank {
+  return { isStalled: false, order: [Number(!isForced), queueOrder] }
 }
 
 export class SpaceRanking {
@@ -48,10 +53,9 @@ export class SpaceRanking {
       this.silentAtMs = nowMs
     }
     const { hasSource, isForced, queueOrder } = sample
-    const place = [Number(!isForced), queueOrder]
-    if (this.silentAtMs === null && (hasSource || this.idleMs < MAX_MS_WITHOUT_SOURCE))
-      return { isStalled: false, order: place }
+    const place = rankInQueue(isForced, queueOrder)
+    if (this.silentAtMs === null && (hasSource || this.idleMs < MAX_MS_WITHOUT_SOURCE)) return place
     // Downloads with silent sources take turns, because any of those may begin to send.
-    return { isStalled: true, order: [Number(!hasSource), this.silentAtMs ?? 0, ...place] }
+    return { isStalled: true, order: [Number(!hasSource), this.silentAtMs ?? 0, ...place.order] }
   }
 }

@@ -148,6 +148,10 @@ export class SimulatedFiles {
     return this.entry ? bitfieldOf(this.entry.pieces) : null
   }
 
+  async measureBegunDownload(): Promise<number> {
+    return this.entry?.pieces ? (this.process.space?.missingBytesOf(this.owner) ?? 0) : 0
+  }
+
   /** In the model, each first check starts a run. */
   async adoptIfComplete(): Promise<void> {}
 

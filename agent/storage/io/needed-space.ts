@@ -2,6 +2,7 @@
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
 import { allocatedBytesOf } from '../fs/free-space.ts'
+import type { OwnershipLedger } from '../guard/ledger.ts'
 import type { TorrentFileSet } from './file-set.ts'
 
 /** Smaller files count as unallocated, which saves a system call for each. */
@@ -12,7 +13,8 @@ const MIN_MEASURED_FILE_BYTES = 1024 * 1024
  * file, and one that is repaired in place, needs no further space.
  */
 export async function measureNeededBytes(
-  { layout, skippedFiles, fileGuard: { ledger } }: TorrentFileSet,
+  { layout, skippedFiles }: Pick<TorrentFileSet, 'layout' | 'skippedFiles'>,
+  ledger: OwnershipLedger,
   have: Uint8Array,
 ): Promise<number> {
   const { files, pieceLengthBytes } = layout.contents
