@@ -308,7 +308,11 @@ function formatReport(report: Report): string {
       `${[m.p50Ms, m.p99Ms, m.p999Ms, m.longestMs].map((v) => formatFixed(v, 3)).join(', ')} ms`,
     ],
   )
-  if (report.work.rate > 0) rows.push(['not sent (too many in flight)', String(m.counts.throttled)])
+  if (report.work.rate > 0)
+    rows.push([
+      'not sent',
+      `${m.counts.throttled + m.counts.late} (${m.counts.throttled} with too many in flight, ${m.counts.late} because the generator was late)`,
+    ])
   if (m.cpuUs > 0) {
     rows.push(['server CPU', `${formatFixed(m.cpuUs)} us per response, ${formatFixed(m.serverCores)} cores`])
     rows.push([

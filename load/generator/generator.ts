@@ -29,6 +29,8 @@ function newCounts() {
     lost: 0,
     /** At a fixed rate, the number of requests that were not sent because too many were already in flight. */
     throttled: 0,
+    /** At a fixed rate, the number of requests that were not sent because the generator had fallen behind. */
+    late: 0,
     announces: 0,
     joins: 0,
     scrapes: 0,
@@ -44,6 +46,9 @@ function newCounts() {
  * loop.
  */
 const POLL_SLICE_MS = 40
+/** A generator that has fallen behind catches up on the larger of these, and skips what is older. */
+const CATCH_UP_MS = 10
+const CATCH_UP_REQUESTS = 64
 /** Retry interval for connect requests. */
 const CONNECT_RETRY_MS = 200
 
@@ -249,10 +254,12 @@ export class Generator {
   /** Sends the requests that are due and receives the available responses. */
   sendAndReceive(work: Workload, now: number): void {
     if (work.rate > 0) {
-      // Send due requests in bursts, rotating through the sources. A generator that has fallen behind catches
-      // up on at most 10 ms.
+      // Send due requests in bursts, rotating through the sources.
       const step = (work.burst * 1000) / work.rate
-      this.nextSendAt = Math.max(this.nextSendAt, now - step - 10)
+      const catchUpMs = Math.max(CATCH_UP_MS, (CATCH_UP_REQUESTS * 1000) / work.rate)
+      const skipped = Math.max(0, Math.floor((now - catchUpMs - this.nextSendAt) / step) - 1)
+      this.counts.late += skipped * work.burst
+      this.nextSendAt += skipped * step
       while (this.nextSendAt + step <= now) {
         this.nextSendAt += step
         const k = this.nextSocket++ % this.sockets.socketCount

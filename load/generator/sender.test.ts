@@ -37,7 +37,7 @@ test('a preload that lasts more than a minute sends exactly one new connect requ
   assert.deepEqual(connects, [0, 1, 1])
 })
 
-test('keeps a fixed rate whose requests are more than 10 ms apart', async (t) => {
+test('keeps a fixed rate whose requests are more than 10 ms apart, and counts those that it skips', async (t) => {
   const sources = await openSourcesToSilentTarget(t)
   const generator = new Generator(sources.sockets, model, {
     ...sources,
@@ -59,4 +59,8 @@ test('keeps a fixed rate whose requests are more than 10 ms apart', async (t) =>
   for (let nowMs = 0; nowMs <= 1000; nowMs++) generator.sendAndReceive(work, nowMs)
   // The generator also asks for a connection ID twice per second.
   assert.equal(generator.inFlightCount(), 50 + 2)
+  // After a pause, each request that was due is either sent or counted.
+  generator.sendAndReceive({ ...work, window: 1000 }, 11_000)
+  assert.ok(generator.counts.late > 0)
+  assert.equal(generator.inFlightCount() + generator.counts.late, 550 + 5, 'with five connect requests')
 })
