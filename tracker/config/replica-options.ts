@@ -176,6 +176,6 @@ export const STORAGE_OPTIONS = optionGroup('Storage', {
     type: SWITCH,
     default: false,
     description:
-      'Include credentials in the backups to --backup-dir, so that passkeys, client keys and tokens stay valid after a restore.',
+      'Include credentials in the backups to --backup-dir, so that passkeys, client keys and tokens stay valid after a restore. Required with passkeys.',
   },
 })

@@ -294,3 +294,24 @@ test('with --restore-from, all initial members form one cluster that holds the s
   while ((await voters()) < 3) await wait(50)
   assert.match((await (await waitForLeader(replicas)).get(announcePath(7003))).text, /8:completei3e/)
 })
+
+test('with passkeys, --backup-dir needs --backup-credentials, but an existing replica only warns', async (t) => {
+  const dir = createTempDir(t)
+  const [data, flags] = [join(dir, 'data'), ['--passkeys=required', `--backup-dir=${dir}`]]
+  const refused = spawnSkep(t, [
+    'tracker',
+    `--data-dir=${data}`,
+    '--control-port=0',
+    '--health-port=0',
+    ...flags,
+  ])
+  await refused.waitForLog(/--backup-dir needs --backup-credentials/)
+  await refused.ended
+  for (const choice of [['--backup-credentials=off'], []]) {
+    const tracker = await startServingTracker(t, data, ...flags, ...choice)
+    const { text } = await ctl('status', `--data-dir=${data}`, `--control-port=${tracker.control}`)
+    assert.equal(/^warning .*--backup-credentials/m.test(text), choice.length === 0)
+    tracker.child.kill('SIGTERM')
+    await tracker.ended
+  }
+})

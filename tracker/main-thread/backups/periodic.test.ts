@@ -63,10 +63,10 @@ test('backups to a missing directory are reported and retried', async (t) => {
   const path = join(createTempFolder(t), 'saves')
   const { backups } = startFakeBackups(t, path)
   await waitFor(() => backups.stats()!.failureCount > 1)
-  assert.match(backups.lastFailureMessage(), /^backup to .*saves failed: the directory does not exist$/)
+  assert.match(backups.warning(), /^backup to .*saves failed: the directory does not exist$/)
   assert.equal(backups.stats()!.ageSeconds, null)
   mkdirSync(path)
-  await waitFor(() => backups.lastFailureMessage() === '')
+  await waitFor(() => backups.warning() === '')
   await backups.stop()
   assert.match(filesIn(path)[0]!, /^a{32}\/r0-\d{8}T\d{6}Z\.skep$/)
   assert.deepEqual([backups.stats()!.sizeBytes! > 0, backups.stats()!.ageSeconds! < 60], [true, true])
@@ -109,5 +109,5 @@ test('a replica that is not serving postpones its backup, and deletes none', asy
 
 test('takes no backups if no directory is configured', (t) => {
   const { backups } = startFakeBackups(t, null)
-  assert.deepEqual([backups.stats(), backups.lastFailureMessage()], [null, ''])
+  assert.deepEqual([backups.stats(), backups.warning()], [null, ''])
 })

@@ -26,6 +26,9 @@ const RETRY_AFTER_FAILURE_MS = 60_000
 /** Delay before retrying a backup that was skipped because the replica is not serving. */
 const RETRY_WHILE_NOT_SERVING_MS = 5000
 
+export const CREDENTIALS_UNDECIDED_MESSAGE =
+  'with passkeys, --backup-dir needs --backup-credentials: on puts their secrets in the backups, and with off a restore invalidates every passkey'
+
 export type BackupStats = {
   /** Age of this replica's latest backup, or null if there is no backup. */
   readonly ageSeconds: number | null
@@ -36,8 +39,8 @@ export type BackupStats = {
 export type PeriodicBackups = {
   /** Returns backup statistics, or null if backups are disabled. */
   stats(): BackupStats | null
-  /** Returns a description of the last failure, or '' if the last backup succeeded. */
-  lastFailureMessage(): string
+  /** Describes the last backup's failure, or the lack of passkeys. Returns '' if there is no problem. */
+  warning(): string
   stop(): Promise<void>
 }
 
@@ -48,12 +51,14 @@ export type PeriodicBackupOptions = Pick<
   'name' | 'backupDir' | 'backupIntervalMs' | 'maxBackupFiles' | 'backupCredentials'
 >
 
+/** `lacksPasskeys` returns true if the cluster uses passkeys and the backups omit them only by default. */
 export function startPeriodicBackups(
   { name, backupDir, backupIntervalMs, maxBackupFiles, backupCredentials }: PeriodicBackupOptions,
   replica: Pick<ReplicaHandle, 'startBackup'> & { status(): Promise<{ readonly clusterId: string }> },
   log: Pick<Logger, 'info' | 'warn'>,
+  lacksPasskeys = (): boolean => false,
 ): PeriodicBackups {
-  if (backupDir === null) return { stats: () => null, lastFailureMessage: () => '', stop: async () => {} }
+  if (backupDir === null) return { stats: () => null, warning: () => '', stop: async () => {} }
   const stopping = new AbortController()
   let last: BackupTimeAndSize | null = null
   let lastError = ''
@@ -85,6 +90,7 @@ export function startPeriodicBackups(
     const sizeBytes = await writeBackup(path, readBackup())
     last = { writtenAtMs: Date.now(), sizeBytes }
     await deleteObsoleteBackupFiles(backupDir, earlier, series, maxBackupFiles)
+    if (lacksPasskeys()) log.warn(CREDENTIALS_UNDECIDED_MESSAGE)
     if (lastError !== '') log.info(`backups to ${backupDir} are succeeding again`)
     lastError = ''
     return backupIntervalMs
@@ -111,10 +117,12 @@ export function startPeriodicBackups(
       sizeBytes: last?.sizeBytes ?? null,
       failureCount,
     }),
-    lastFailureMessage: () =>
-      lastError === '' || last === null
+    warning() {
+      if (lastError === '') return lacksPasskeys() ? CREDENTIALS_UNDECIDED_MESSAGE : ''
+      return last === null
         ? lastError
-        : `${lastError}; the latest backup is ${formatMilliseconds(roundMsToWholeMinutes(Date.now() - last.writtenAtMs))} old`,
+        : `${lastError}; the latest backup is ${formatMilliseconds(roundMsToWholeMinutes(Date.now() - last.writtenAtMs))} old`
+    },
     stop: () => {
       stopping.abort()
       return ended

@@ -305,7 +305,7 @@ function warningsOf(sources: StatsSources, status: ReplicaStatus & { silentMs: n
     ...sources.startupWarnings,
     ...[
       ...Object.values(sources.accessFiles.errorsByList()),
-      sources.backups.lastFailureMessage(),
+      sources.backups.warning(),
       settingsConflictOf(new ShardRoutes(sources.store).shards()),
     ].filter((error) => error !== ''),
   ]
