@@ -239,6 +239,7 @@ export const clusterEn = {
     allowClients: 'Allowed clients',
     denyClients: 'Blocked clients',
     allowOrigins: 'Allowed websites',
+    hotTorrentRate: 'Announces/s per read replica (0: default)',
   },
   choices: {
     passkeys: {

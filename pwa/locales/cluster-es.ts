@@ -292,6 +292,7 @@ export const clusterEs: ClusterMessages = {
     allowClients: 'Clientes permitidos',
     denyClients: 'Clientes bloqueados',
     allowOrigins: 'Sitios web permitidos',
+    hotTorrentRate: 'Anuncios/s por réplica de lectura (0: predeterminado)',
   },
   choices: {
     passkeys: {

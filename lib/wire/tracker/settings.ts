@@ -147,6 +147,12 @@ export const SETTINGS = {
       after !== '' &&
       (before === '' || entriesOf(before).some((origin) => !entriesOf(after).includes(origin))),
   },
+  hotTorrentRate: {
+    ...integer('count', 0, 10_000_000),
+    clusterVersion: 11,
+    description: 'Overrides the option --hot-torrent-rate without a restart, unless it is 0.',
+    rejects: null,
+  },
 } satisfies Record<string, Setting>
 
 type Table = typeof SETTINGS

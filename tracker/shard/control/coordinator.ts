@@ -161,10 +161,11 @@ export class Coordinator {
       return
     await this.changeTopology(async (topology) => {
       const owners = routes.owners()
+      const hotRate = host.table.store.control.hotTorrentRate || host.hotTorrentRate
       let next = topology
       for (const { id, readReplicas: current } of topology.shards) {
         const rate = torrents.find(({ slot }) => owners[slot] === id)?.rate ?? 0
-        const readReplicas = plan.readReplicasFor(current, rate, host.hotTorrentRate)
+        const readReplicas = plan.readReplicasFor(current, rate, hotRate)
         const delayMs = readReplicas > current ? ADD_READ_REPLICA_AFTER_MS : DROP_READ_REPLICA_AFTER_MS
         if (readReplicas !== current && hasHeld(`${id} ${current} ${readReplicas > current}`, delayMs))
           next = plan.withShards(next, [id], { readReplicas })

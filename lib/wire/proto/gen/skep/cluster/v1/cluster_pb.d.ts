@@ -2055,6 +2055,13 @@ export declare type Settings = Message<"skep.cluster.v1.Settings"> & {
    * @generated from field: string allow_origins = 20;
    */
   allowOrigins: string;
+
+  /**
+   * Unless it is 0, it overrides --hot-torrent-rate.
+   *
+   * @generated from field: uint32 hot_torrent_rate = 21;
+   */
+  hotTorrentRate: number;
 };
 
 /**
@@ -2133,6 +2140,13 @@ export declare type SettingsJson = {
    * @generated from field: string allow_origins = 20;
    */
   allowOrigins?: string;
+
+  /**
+   * Unless it is 0, it overrides --hot-torrent-rate.
+   *
+   * @generated from field: uint32 hot_torrent_rate = 21;
+   */
+  hotTorrentRate?: number;
 };
 
 /**
@@ -2257,6 +2271,11 @@ export declare type ChangeSettingsRequest = Message<"skep.cluster.v1.ChangeSetti
    * @generated from field: optional string allow_origins = 20;
    */
   allowOrigins?: string | undefined;
+
+  /**
+   * @generated from field: optional uint32 hot_torrent_rate = 21;
+   */
+  hotTorrentRate?: number | undefined;
 };
 
 /**
@@ -2331,6 +2350,11 @@ export declare type ChangeSettingsRequestJson = {
    * @generated from field: optional string allow_origins = 20;
    */
   allowOrigins?: string;
+
+  /**
+   * @generated from field: optional uint32 hot_torrent_rate = 21;
+   */
+  hotTorrentRate?: number;
 };
 
 /**
