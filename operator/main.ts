@@ -121,13 +121,13 @@ type Operator = ReturnType<typeof createOperator>
 function createOperator(config: OperatorConfig, kube: KubeClient, log: Logger) {
   const queue = createWorkQueue()
   const fingerprints = new Map<string, string>()
-  const policyNamesIn = (namespace: string): string[] =>
-    api.listCached('TorrentPolicy', namespace).map(({ metadata }) => metadata.name)
+  const namesIn = (namespace: string, kind: 'TorrentPolicy' | 'TrackerBackup'): string[] =>
+    api.listCached(kind, namespace).map(({ metadata }) => metadata.name)
   const api = createCachingKubernetesApi(kube, REAL_CLOCK, {
     watchedNamespaces: config.namespaces,
     reportingInstance: hostname(),
     onCacheChange(kind, change) {
-      for (const key of keysToReconcile(kind, change, fingerprints, policyNamesIn))
+      for (const key of keysToReconcile(kind, change, fingerprints, namesIn))
         queue.add(key, REAL_CLOCK.nowMs())
     },
     onWatchError: (reason) => log.warn({ reason }, 'watch failed, restarting'),

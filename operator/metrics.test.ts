@@ -52,7 +52,13 @@ test("a Torrent's gauges follow its status, and end with it", async () => {
 })
 
 test("a TrackerBackup's gauges follow its status, and end with it", async () => {
-  const status = { conditions: [{ status: 'False', reason: 'Overdue' }], lastSuccess: '1970-01-01T00:01:00Z' }
+  const status = {
+    conditions: [
+      { type: 'Ready', status: 'False', reason: 'Overdue' },
+      { type: 'Stalled', status: 'True', reason: 'Overdue' },
+    ],
+    lastSuccess: '1970-01-01T00:01:00Z',
+  }
   const backups = [
     { metadata: { namespace: 'ns', name: 'b' }, status },
     { metadata: { namespace: 'ns', name: 'new' } },

@@ -149,7 +149,8 @@ function registerScrapedMetrics(
     ['backup', 'reason'],
     (gauge) => {
       for (const { backup, conditions = [] } of statuses())
-        for (const { reason, status } of conditions) gauge.set({ backup, reason }, Number(status === 'True'))
+        for (const { type, reason, status } of conditions)
+          if (type === 'Ready') gauge.set({ backup, reason }, Number(status === 'True'))
     },
   )
   gaugeOnScrape(

@@ -105,7 +105,7 @@ cluster:
     enabled: null
   # -- Number of shards, each with cluster.replicas pods and a share of the torrents. If unset, there is one.
   shards: null
-  # -- With two or more shards: announces per second for one torrent at which its shard gets a read replica. If unset, 20000.
+  # -- With two or more shards: announces per second for one torrent at which its shard gets a read replica. Initially 20000.
   hotTorrentRate: null
   # -- How to treat peers with private IP addresses: auto (return them only to clients with private addresses), on (allow) or off (reject).
   allowPrivate: auto
@@ -175,7 +175,7 @@ cluster:
     schedule: null
     # -- Number of backups to keep. If unset, 7.
     keep: null
-    # -- Include the secrets that keep passkeys, client keys and tokens valid after a restore.
+    # -- Include the secrets that keep passkeys, client keys and tokens valid after a restore. Required with passkeys.
     withCredentials: null
     # -- Volume for the backups: size and className, or the claimName of an existing one. If unset, 10Gi. It outlives the release.
     storage: null

@@ -536,7 +536,7 @@ const SPEC_FIELDS_SCHEMA = v.object({
   ),
   hotTorrentRate: optionalField(
     integerInRange(1, 10_000_000),
-    'With two or more shards: announces per second for one torrent at which its shard gets a read replica. Defaults to 20000.',
+    'With two or more shards: announces per second for one torrent at which its shard gets a read replica. It is 20000 until it is first set. Below cluster version 11, a change needs a restart.',
   ),
   maxVoters: fieldWithCrdDefault(
     VOTER_COUNT_SCHEMA,

@@ -57,6 +57,10 @@ const MEMBER_STATUS_SCHEMA = v.object({
     STRING_SCHEMA,
     'Time since which neither the operator nor the leader has heard from the member, in RFC 3339 format.',
   ),
+  plannedSince: optionalField(
+    STRING_SCHEMA,
+    'Time since which the operator has been starting, restarting or stopping the replica (RFC 3339).',
+  ),
   skipped: optionalField(
     BOOLEAN_SCHEMA,
     'True if the replica is optional and has failed, so updates skip it.',
@@ -174,6 +178,7 @@ export const CLUSTER_STATUS_SCHEMA = v.object({
   torrents: optionalField(INT64_SCHEMA, 'Number of torrents in the swarm table.'),
   peers: optionalField(INT64_SCHEMA, 'Number of peers in the swarm table.'),
   version: optionalField(STRING_SCHEMA, 'Oldest version among the running replicas.'),
+  usesPasskeys: optionalField(BOOLEAN_SCHEMA, 'True if the setting passkeys is optional or required.'),
   announceURLs: optionalField(
     v.array(STRING_SCHEMA),
     'Announce URLs for clients outside Kubernetes. They follow from the option public-url if it is set, ' +

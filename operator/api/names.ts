@@ -92,3 +92,10 @@ export function parseOrdinalSuffix(prefix: string, name: string): number | null 
   const rest = name.startsWith(`${prefix}-`) ? name.slice(prefix.length + 1) : ''
   return /^(0|[1-9]\d{0,3})$/.test(rest) ? Number(rest) : null
 }
+
+/**
+ * Identifies what a Job is to do only once, because a cleaner may delete the Job before the operator has seen
+ * its result. It is a one-time TrackerBackup's creation time, or the UID of a cluster to restore. An older
+ * image would reject a new flag, but ignores this environment variable.
+ */
+export const JOB_REQUEST_VARIABLE = 'JOB_REQUEST'

@@ -189,6 +189,8 @@ export type ObservedPod = {
   readonly isTerminating: boolean
   /** Creation time of the pod, in milliseconds since the epoch. */
   readonly createdAtMs: number
+  /** Start time of the tracker's container, if it is running. */
+  readonly startedAtMs?: number | undefined
   /** Node name, or '' until the pod is scheduled. */
   readonly nodeName: string
   readonly hostIP?: string
@@ -278,6 +280,8 @@ export type ObservedJob = {
   readonly state: 'running' | 'succeeded' | 'failed'
   /** The last error of the Job's pods, or else its Failed condition. It is '' if the Job has not failed. */
   readonly failureMessage: string
+  /** The termination message of a Job that has succeeded, or '' if its pod is gone. */
+  readonly result?: string
   /** True if the Job is unfinished but has no pod. */
   readonly isWithoutPod?: boolean
   /** The generation of the TrackerCluster from which the Job was built. */
@@ -313,6 +317,8 @@ export type ReplicaStatusReport = {
   readonly networkKeyIds: readonly string[]
   readonly clusterID: string
   readonly memberID: string
+  /** The leader that this replica knows, or '0'. */
+  readonly leaderID: string
   readonly isLeader: boolean
   readonly term: number
   readonly commitIndex: number
@@ -329,6 +335,8 @@ export type ReplicaStatusReport = {
   readonly announcesPerSecond: number
   /** Shares from 0 to 1, as `Utilization` in cluster.proto. Absent until the replica has served for 10 s. */
   readonly utilization?: Readonly<Record<'serving' | 'commits' | 'droppedShare' | 'webSockets', number>>
+  /** True if clients can or must use passkeys. */
+  readonly usesPasskeys?: boolean
   /** Number of announces since the replica started. */
   readonly announceCount: number
   readonly privateIpAnnounceCount: number

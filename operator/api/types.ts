@@ -3,7 +3,7 @@
 import { MAX_KEPT_VERSIONS, MAX_URLS_PER_SOURCE } from '@skep/wire/agent/datasets.ts'
 import { endpointSchema, MAX_PATTERNS, repositorySchema } from '@skep/wire/agent/origin.ts'
 import * as v from 'valibot'
-import { BACKUP_FIELDS, S3_FOLDER_SCHEMA, SCHEDULE_SCHEMA } from './backup-spec.ts'
+import { BACKUP_FIELDS, CREDENTIALS_CHOICE, S3_FOLDER_SCHEMA, SCHEDULE_SCHEMA } from './backup-spec.ts'
 import { CLUSTER_SPEC_SCHEMA } from './cluster-spec.ts'
 import {
   CLUSTER_STATUS_SCHEMA,
@@ -77,6 +77,12 @@ const CLUSTER_SCHEMA = withCelRules(
   {
     rule: `!has(self.spec.backup) || self.metadata.name.size() <= ${MAX_SCHEDULED_BACKUP_NAME_LENGTH}`,
     message: `spec.backup requires a name of at most ${MAX_SCHEDULED_BACKUP_NAME_LENGTH} characters: create a TrackerBackup instead`,
+    fieldPath: '.spec.backup',
+  },
+  {
+    // The operator does not check this, because it would then stop managing the cluster.
+    rule: "!has(self.spec.backup) || !has(self.spec.passkeys) || self.spec.passkeys == 'off' || has(self.spec.backup.withCredentials)",
+    message: `spec.passkeys requires spec.backup.withCredentials: ${CREDENTIALS_CHOICE}`,
     fieldPath: '.spec.backup',
   },
 )
@@ -446,6 +452,8 @@ export const CONDITION_TYPES = [
   'ServicesReady',
   'MulticastReady',
   'CertificatesReady',
+  'Hibernated',
+  'RestoreComplete',
 ] as const
 export type ConditionType = (typeof CONDITION_TYPES)[number]
 export type ConditionState = Pick<Condition, 'status' | 'reason' | 'message'>

@@ -2,6 +2,7 @@
 
 import { Cron } from 'croner'
 import * as v from 'valibot'
+import { CREDENTIALS_CHOICE } from '../api/backup-spec.ts'
 import { BACKUP_NAME_LABEL } from '../api/labels.ts'
 import {
   type Condition,
@@ -25,7 +26,14 @@ const backupResultSchema = v.fallback(
   v.pipe(
     v.string(),
     v.parseJson(),
-    v.partial(v.object({ file: v.string(), bytes: v.number(), retentionError: v.string() })),
+    v.partial(
+      v.object({
+        file: v.string(),
+        bytes: v.number(),
+        hasCredentials: v.boolean(),
+        retentionError: v.string(),
+      }),
+    ),
   ),
   {},
 )
@@ -52,7 +60,11 @@ export function backupRunsOf({ api }: ReconcileContext, { metadata }: TrackerBac
     const timestamp = status.completionTime ?? ended.lastTransitionTime ?? ''
     if (ended.type === 'Failed')
       return { state: 'failed', timestamp, message: message || (ended.message ?? '') }
-    return { state: 'succeeded', timestamp, message, ...v.parse(backupResultSchema, message) }
+    // The pod may be gone, and an image of release 0.9.0 does not report this.
+    const hasCredentials = job.spec?.template?.spec?.containers.some((c) =>
+      c.args?.includes('--with-credentials'),
+    )
+    return { state: 'succeeded', timestamp, message, hasCredentials, ...v.parse(backupResultSchema, message) }
   })
   return runs.sort((a, b) => (a.timestamp < b.timestamp ? 1 : -1))
 }
@@ -64,6 +76,15 @@ export function isHibernated({ spec, status }: TrackerCluster): boolean {
   return spec.hibernated === true || (status?.clusterID !== undefined && status.replicas === 0)
 }
 
+function usesPasskeys(cluster: TrackerCluster | null): boolean {
+  return cluster?.status?.usesPasskeys === true || (cluster?.spec.passkeys ?? 'off') !== 'off'
+}
+
+/** True if the next backup would lack the passkeys only by default. */
+export function needsCredentialsChoice({ spec }: TrackerBackup, cluster: TrackerCluster | null): boolean {
+  return spec.withCredentials === undefined && usesPasskeys(cluster)
+}
+
 /** `obstacle` is the condition for whatever keeps the next backup from starting. */
 export function backupStatusOf(
   backup: TrackerBackup,
@@ -72,16 +93,20 @@ export function backupStatusOf(
   obstacle: ConditionState | null,
   nowMs: number,
 ): BackupStatus {
-  const good = runs.find((r) => r.state === 'succeeded')
-  const bad = runs.find((r) => r.state === 'failed')
   const before = backup.status ?? {}
-  // Finished backup Jobs are eventually deleted, so fall back to the values in the previous status.
+  // Finished Jobs and their pods are deleted in any order, so fall back to the previous status.
+  const good = runs.find((r) => r.state === 'succeeded' && r.timestamp >= (before.lastSuccess ?? ''))
+  const bad = runs.find((r) => r.state === 'failed')
   const lastSuccess = good?.timestamp ?? before.lastSuccess
-  const lastFile = good?.file ?? before.lastFile
-  const lastBytes = good?.bytes ?? before.lastBytes
+  const known = lastSuccess === before.lastSuccess ? before : {}
+  const lastFile = good?.file ?? known.lastFile
+  const lastBytes = good?.bytes ?? known.lastBytes
+  const recorded = known.conditions?.find(({ type }) => type === 'HasCredentials')
+  const credentials =
+    good?.file === undefined && recorded ? recorded : credentialsConditionOf(good?.hasCredentials)
   // A file stays where it was saved, also if the spec names another destination afterward.
   const location = backupLocationOf(backup)
-  const savedIn = (lastFile === before.lastFile && before.lastLocation) || location
+  const savedIn = known.lastLocation ?? location
   const isElsewhere = savedIn.claimName !== location.claimName || savedIn.s3?.url !== location.s3?.url
   const lastLocation = isElsewhere ? savedIn : location
   // `lastFailure` starts with the time of the failure, so it can be compared with `lastSuccess`.
@@ -95,9 +120,16 @@ export function backupStatusOf(
     if (cluster === null && lastSuccess === undefined)
       return conditionState('Unknown', 'NoCluster', `TrackerCluster ${backup.spec.clusterName} not found`)
     const dueMs = nextDueMs(backup, lastSuccess, resumeTime)
+    const isScheduled = backup.spec.schedule !== undefined
+    if (needsCredentialsChoice(backup, cluster) && (isScheduled || lastSuccess === undefined))
+      return conditionState(
+        'False',
+        'CredentialsUndecided',
+        `the cluster uses passkeys, so set withCredentials: ${CREDENTIALS_CHOICE}`,
+      )
     if (isSuspended && dueMs < Infinity)
       return conditionState(
-        lastSuccess === undefined ? 'Unknown' : 'True',
+        isScheduled ? 'True' : 'Unknown',
         'Hibernated',
         `backups are suspended while TrackerCluster ${backup.spec.clusterName} is hibernated`,
       )
@@ -108,22 +140,46 @@ export function backupStatusOf(
         'Overdue',
         `the backup that was due at ${formatRfc3339(dueMs)} is missing`,
       )
-    if (lastSuccess === undefined) return conditionState('Unknown', 'Waiting', 'no backup has completed yet')
-    const saved = `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}${isElsewhere ? ' to the previous destination' : ''}`
+    // Flux would otherwise wait for the first run of a schedule.
+    if (lastSuccess === undefined)
+      return conditionState(isScheduled ? 'True' : 'Unknown', 'Waiting', 'no backup has completed yet')
+    const lack = credentials.status === 'False' ? `, but ${credentials.message}` : ''
+    const saved = `${lastFile ?? 'a snapshot'} was saved at ${lastSuccess}${isElsewhere ? ' to the previous destination' : ''}${lack}`
     return good?.retentionError
       ? conditionState('True', 'RetentionFailed', `${saved}, but old backups remain: ${good.retentionError}`)
-      : conditionState('True', 'Saved', saved)
+      : conditionState('True', lack && usesPasskeys(cluster) ? 'SavedWithoutPasskeys' : 'Saved', saved)
+  }
+  const ready = obstacle ?? readyState()
+  const conditions = {
+    Ready: ready,
+    // Only this condition tells kstatus of a failure.
+    Stalled: ready.status === 'False' && conditionState('True', ready.reason, ready.message),
+    HasCredentials: lastSuccess !== undefined && credentials,
   }
   return {
     observedGeneration: backup.metadata.generation,
     lastSuccess,
     lastFile,
-    lastLocation: lastFile === undefined ? undefined : lastLocation,
+    lastLocation: lastSuccess === undefined ? undefined : lastLocation,
     lastBytes,
     lastFailure,
     resumeTime,
-    conditions: [nextCondition(backup, 'Ready', obstacle ?? readyState(), nowMs)],
+    conditions: Object.entries(conditions).flatMap(([type, state]) =>
+      state ? nextCondition(backup, type, state, nowMs) : [],
+    ),
   }
+}
+
+function credentialsConditionOf(hasCredentials: boolean | undefined): ConditionState {
+  if (hasCredentials === undefined)
+    return conditionState('Unknown', 'JobDeleted', "the last backup's Job is gone")
+  return hasCredentials
+    ? conditionState('True', 'Included', 'passkeys, client keys and tokens stay valid after a restore')
+    : conditionState(
+        'False',
+        'Omitted',
+        'the backup has no credentials, so a restore invalidates all passkeys, client keys and tokens',
+      )
 }
 
 /** Returns the time at which the first backup after both times is due, or Infinity if none is. */

@@ -9,6 +9,7 @@ import { ApiError, type WatchedKind } from '../api/clients.ts'
 import { standardLabels } from '../api/labels.ts'
 import type { TrackerBackup } from '../api/types.ts'
 import { runPurgeJob } from '../jobs/purge.ts'
+import { kstatusOf } from '../plan/fixtures/kstatus.ts'
 import { reconcileBackup, syncClusterBackup } from './backup.ts'
 import { createDemoCluster, createTestContext, type TestContext } from './fixtures/context.ts'
 
@@ -71,7 +72,7 @@ function markJobFinished(
 
 test('a one-time backup creates a claim and a Job once the cluster exists, and reports the file in status', async () => {
   const w = createTestContext()
-  createTrackerBackup(w)
+  createTrackerBackup(w, { withCredentials: true })
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(formatReadyCondition(w), 'Unknown NoCluster: TrackerCluster demo not found')
   createDemoCluster(w, {}, { clusterID: 'c', replicas: 3 })
@@ -135,6 +136,7 @@ test('a scheduled backup creates a CronJob, updates it when the cluster is resiz
   )
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(formatReadyCondition(w), 'False Failed: backup failed on every replica: connection refused')
+  assert.equal(kstatusOf(w.apiServer.get('TrackerBackup', 'ns', 'b')!), 'Failed')
   assert.match(backupStatus(w).lastFailure ?? '', /^2026-01-04T03:00:00Z: backup failed/)
   w.apiServer.create({
     apiVersion: 'batch/v1',
@@ -306,7 +308,10 @@ test('a hibernation suspends backups, and the skipped ones are not overdue after
       [false, 0],
     ] as const) {
       setCluster(hibernated, replicas)
-      assert.match(await reconciledCondition(w, '2026-02-01T12:00Z'), /^Unknown Hibernated/)
+      assert.match(
+        await reconciledCondition(w, '2026-02-01T12:00Z'),
+        spec.schedule ? /^True Hibernated/ : /^Unknown Hibernated/,
+      )
       assert.equal(runs(), false)
     }
     setCluster(false, 1)
@@ -365,4 +370,45 @@ test('after a change of the destination, the status says where the last file is'
   markJobFinished(w, 'b-backup-1', 'Complete', '2026-01-04T12:00:09Z', '{"file":"second"}')
   await reconcileBackup(w, 'ns', 'b')
   assert.deepEqual(backupStatus(w).lastLocation, { s3 })
+})
+
+test('with passkeys, a backup needs a choice of credentials, and a schedule goes on meanwhile', async () => {
+  for (const [spec, expected, runs] of [
+    [{}, /^False CredentialsUndecided/, 0],
+    [{ schedule: '0 3 * * *' }, /^False CredentialsUndecided/, 1],
+    // Release 0.9.0 stored this default.
+    [{ schedule: '0 3 * * *', withCredentials: false }, /^True Waiting/, 1],
+  ] as const) {
+    const w = createTestContext()
+    createDemoCluster(w, {}, { clusterID: 'c', replicas: 1, usesPasskeys: true })
+    createTrackerBackup(w, spec)
+    assert.match(await reconciledCondition(w), expected)
+    assert.equal(w.apiServer.list('Job').length + w.apiServer.list('CronJob').length, runs)
+  }
+})
+
+test('the status describes the newest backup, whichever Jobs and pods a cleaner has left', async () => {
+  const w = createTestContext()
+  createDemoCluster(w, { passkeys: 'required' }, { clusterID: 'c', replicas: 1 })
+  createTrackerBackup(w, { withCredentials: false })
+  await reconcileBackup(w, 'ns', 'b')
+  markJobFinished(w, 'b-backup', 'Complete', '2026-01-03T12:00:09Z', '{"file":"first"}')
+  assert.match(await reconciledCondition(w), /^True SavedWithoutPasskeys: first .* invalidates all passkeys/)
+  startScheduledJob(w)
+  markJobFinished(
+    w,
+    'b-backup-1',
+    'Complete',
+    '2026-01-04T12:00:09Z',
+    '{"file":"second","hasCredentials":true}',
+  )
+  await reconcileBackup(w, 'ns', 'b')
+  w.apiServer.delete('Job', 'ns', 'b-backup-1', {})
+  assert.match(await reconciledCondition(w), /^True Saved: second/)
+  assert.partialDeepStrictEqual(backupStatus(w).conditions, [{ type: 'HasCredentials', status: 'True' }])
+  w.apiServer.delete('Pod', 'ns', 'b-backup-1-pod', { force: true })
+  startScheduledJob(w)
+  markJobFinished(w, 'b-backup-1', 'Complete', '2026-01-05T12:00:09Z', '')
+  await reconcileBackup(w, 'ns', 'b')
+  assert.equal(backupStatus(w).lastFile, undefined, 'retention may have deleted the earlier file')
 })

@@ -12,6 +12,7 @@ import { controlToken } from '@skep/wire/crypto/network-key.ts'
 import { dropOldestBeyond } from '@skep/wire/objects.ts'
 import {
   Cluster,
+  PasskeyMode,
   Role,
   ShardPhase,
   type StatusResponse,
@@ -236,6 +237,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     networkKeyIds: s.networkKeys,
     clusterID: raft?.clusterId ?? '',
     memberID: String(raft?.memberId ?? 0n),
+    leaderID: String(raft?.leaderId ?? 0n),
     isLeader: raft?.role === Role.LEADER,
     term: bigintToNumber(raft?.term),
     commitIndex: bigintToNumber(raft?.commitIndex),
@@ -260,6 +262,7 @@ function toStatusReport(s: StatusResponse): ReplicaStatusReport {
     // This 0 is a placeholder. The caller computes the announce rate from two samples of the counter.
     announcesPerSecond: 0,
     ...(load?.utilization && { utilization: load.utilization }),
+    usesPasskeys: s.passkeys === PasskeyMode.OPTIONAL || s.passkeys === PasskeyMode.REQUIRED,
     announceCount: bigintToNumber(load?.announces),
     privateIpAnnounceCount: bigintToNumber(load?.announcesPrivate),
     sharedAddress: load?.sharedAddress ?? '',

@@ -95,12 +95,13 @@ function containerWaitingStateOf({
   status = {},
 }: ObjectOfKind<'Pod'>): Pick<
   ObservedPod,
-  'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs' | 'usageError'
+  'startedAtMs' | 'waitingReason' | 'waitingMessage' | 'lastExitCode' | 'lastExitAtMs' | 'usageError'
 > {
   const scheduled = status.conditions?.find((c) => c.type === 'PodScheduled')
   const tracker = status.containerStatuses?.find((c) => c.name === 'tracker')
   const ended = tracker?.state?.terminated ?? tracker?.lastState?.terminated
   const lastExit = {
+    startedAtMs: parseTimestampMs(tracker?.state?.running?.startedAt) || undefined,
     lastExitCode: ended?.exitCode ?? null,
     lastExitAtMs: tracker?.ready ? null : parseTimestampMs(ended?.finishedAt) || null,
     usageError: ended?.exitCode === USAGE ? ended.message?.trim() : undefined,
@@ -200,6 +201,7 @@ export function toObservedJob(
     purpose: purpose as JobPurpose,
     ordinal,
     state: holds('Complete') !== undefined ? 'succeeded' : failed !== undefined ? 'failed' : 'running',
+    result: holds('Complete') ? latestTerminationMessage(pods) : '',
     isWithoutPod: isJobWithoutPod(object),
     clusterGeneration: Number(object.metadata.annotations?.[CLUSTER_GENERATION_ANNOTATION]),
     failureMessage:

@@ -49,7 +49,15 @@ export async function reconcilePolicy(
   )
 
   const condition = nextCondition(policy, 'Ready', readyCondition, context.nowMs())
-  const status = { ...statusFields, observedGeneration: policy.metadata.generation, conditions: [condition] }
+  // Only this condition tells kstatus of a failure.
+  const stalled = ['Conflict', 'InvalidSpec'].includes(condition.reason)
+    ? [{ ...condition, type: 'Stalled', status: 'True' }]
+    : []
+  const status = {
+    ...statusFields,
+    observedGeneration: policy.metadata.generation,
+    conditions: [condition, ...stalled],
+  }
   await recordChangeOfReason(context, policy, condition)
   await writeStatusIfChanged(context, policy, status)
   return requeueAfterMs

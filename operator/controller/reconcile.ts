@@ -68,7 +68,9 @@ async function executePlan(context: ReconcileContext, seen: ObservedCluster, pla
   const error = stepError === null ? '' : errorMessageOf(stepError)
   state.attempts = plan.step.kind === 'none' ? plan.attempts : withOutcome(plan.attempts, error)
   for (const event of plan.events) await context.api.recordEvent({ regarding, ...event })
-  if (stepError !== null) await recordFailure(context, regarding, 'StepFailed', stepError)
+  // A first attempt may rest on an outdated report, or come before a disruption budget has been updated.
+  if (stepError !== null && state.attempts.at(-1)!.count > 1)
+    await recordFailure(context, regarding, 'StepFailed', stepError)
   return outcome
 }
 

@@ -5,6 +5,7 @@
 import { Code, ConnectError } from '@connectrpc/connect'
 import { formatCount } from '@skep/wire/format.ts'
 import { parseNetwork } from '@skep/wire/net/network.ts'
+import { SETTINGS } from '@skep/wire/tracker/settings.ts'
 import type { ControlApiAddress, KubeObject } from '../api/clients.ts'
 import { withSpecDefaults } from '../api/defaults.ts'
 import { shardNumberOf } from '../api/labels.ts'
@@ -22,6 +23,7 @@ const SETTINGS_IN_SPEC = [
   'allowClients',
   'denyClients',
   'allowOrigins',
+  'hotTorrentRate',
 ] as const
 
 export async function syncSettings(
@@ -54,6 +56,9 @@ export async function syncSettings(
     const value = typeof field === 'object' ? field.join() : field
     // If the spec omits a setting, keep the value that was set with `skep ctl settings`.
     if (value === undefined || value === current[key]) continue
+    // Until an upgrade is complete, the replicas take this one from their ConfigMap when they start.
+    const { clusterVersion = 0 } = state.lastReports.get(at.podName)?.statusReport ?? {}
+    if (key === 'hotTorrentRate' && clusterVersion < SETTINGS[key].clusterVersion) continue
     await lists.setSettings(at, { [key]: value }, consequenceRecorder(context.api, resource)).then(
       () => applied.push(`${key} is ${value}`),
       // A cluster rejects a new setting until its upgrade is complete. That must not delay the others.

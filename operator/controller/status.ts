@@ -4,6 +4,9 @@
 import type { KubeObject, KubernetesApi } from '../api/clients.ts'
 import type { Condition } from '../api/types.ts'
 
+/** Reasons for which a resource only waits for its cluster, whose own conditions report any fault. */
+const WAITING_REASON_PATTERN = /^(NoLeader|Paused|Propagating)$/
+
 /** Writes the status if it changed. Returns the updated object, or null if nothing was written. */
 export async function writeStatusIfChanged(
   { api }: { readonly api: Pick<KubernetesApi, 'putStatus'> },
@@ -15,14 +18,15 @@ export async function writeStatusIfChanged(
     : await api.putStatus(object, status)
 }
 
-/** Records an event if the only condition of a resource gets another reason. */
+/** Records an event if the first condition of a resource gets another reason. */
 export async function recordChangeOfReason(
   { api }: { readonly api: KubernetesApi },
   regarding: KubeObject,
   { status, reason, message }: Condition,
 ): Promise<void> {
+  const isAlarm = status === 'False' && !WAITING_REASON_PATTERN.test(reason)
   if ((regarding.status?.conditions as Condition[] | undefined)?.[0]?.reason !== reason)
-    await api.recordEvent({ regarding, type: status === 'False' ? 'Warning' : 'Normal', reason, message })
+    await api.recordEvent({ regarding, type: isAlarm ? 'Warning' : 'Normal', reason, message })
 }
 
 /** Serializes to JSON with sorted keys, because the API server does not preserve key order. */

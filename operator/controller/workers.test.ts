@@ -56,12 +56,15 @@ test('a new version of a Torrent triggers a reconcile of the policies next to it
   assert.deepEqual(woken({ infoHash: 'a', progress: '50%' }), [])
 })
 
-test('a deleted policy triggers a reconcile of its cluster, and a cluster triggers those of its policies', () => {
+test('a deleted policy triggers a reconcile of its cluster, and a cluster triggers its policies and backups', () => {
   const object = { ...fakeTrackerCluster({ name: 'p' }), spec: { clusterName: 'demo' } }
   const keys = ['TorrentPolicy/ns/p', 'TrackerCluster/ns/demo']
   assert.deepEqual(keysToReconcile('TorrentPolicy', { type: 'gone', object }, new Map()), keys)
   const change = { type: 'put', object: fakeTrackerCluster() } as const
-  assert.deepEqual(keysToReconcile('TrackerCluster', change, new Map(), () => ['p']).sort(), keys)
+  assert.deepEqual(
+    keysToReconcile('TrackerCluster', change, new Map(), () => ['p']).sort(),
+    keys.toSpliced(1, 0, 'TrackerBackup/ns/p'),
+  )
 })
 
 test('a change to an owned object triggers a reconcile of its owner', () => {

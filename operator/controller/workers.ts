@@ -29,13 +29,13 @@ export function parseQueueKey(key: string): { kind: string; namespace: string; n
  * Returns the keys to reconcile after a change. Status-only changes to a custom resource are ignored, because
  * the operator's own status writes would otherwise cause an endless loop. `fingerprints` holds a fingerprint
  * of each resource's last seen metadata. A Torrent's new info-hash does count, because an Allow list in the
- * namespace of its agents must include it.
+ * namespace of its agents must include it. So does what a TrackerBackup needs to know of its cluster.
  */
 export function keysToReconcile(
   kind: WatchedKind,
   { type, object }: CacheChange,
   fingerprints: Map<string, string>,
-  policyNamesIn: (namespace: string) => readonly string[] = () => [],
+  namesIn: (namespace: string, kind: 'TorrentPolicy' | 'TrackerBackup') => readonly string[] = () => [],
 ): QueueKey[] {
   const { namespace = '', name, labels = {} } = object.metadata
   if (CUSTOM_RESOURCE_KINDS.includes(kind)) {
@@ -49,9 +49,12 @@ export function keysToReconcile(
     if (kind === 'TorrentPolicy')
       return [key, queueKeyOf('TrackerCluster', namespace, (object as TorrentPolicy).spec.clusterName)]
     const clusterNamespace = String(object.status?.agentsNamespace ?? namespace)
+    const keysOfAll = (other: 'TorrentPolicy' | 'TrackerBackup') =>
+      namesIn(clusterNamespace, other).map((one) => queueKeyOf(other, clusterNamespace, one))
     return [
       kind === 'Torrent' ? TORRENTS_QUEUE_KEY : key,
-      ...policyNamesIn(clusterNamespace).map((one) => queueKeyOf('TorrentPolicy', clusterNamespace, one)),
+      ...keysOfAll('TorrentPolicy'),
+      ...(kind === 'TrackerCluster' ? keysOfAll('TrackerBackup') : []),
     ]
   }
   if (kind === 'Pod' && labels[COMPONENT_LABEL] === 'agent') return [TORRENTS_QUEUE_KEY]
@@ -63,7 +66,8 @@ export function keysToReconcile(
 
 function serializeWatchedMetadata({ metadata, status }: KubeObject): string {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
-  return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp, status?.infoHash])
+  const watchedStatus = [status?.infoHash, status?.clusterID, status?.usesPasskeys, status?.replicas === 0]
+  return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp, watchedStatus])
 }
 
 /**

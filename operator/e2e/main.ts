@@ -59,8 +59,10 @@ import {
   twoCrashesScenario,
   volumeLossScenario,
 } from './scenarios/faults.ts'
+import { withoutAlarms } from './scenarios/gitops.ts'
 import { guidesScenario, readReplicasScenario, restoreScenario, samplesScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
+import { laptopScenario } from './scenarios/laptop.ts'
 import { createScenario, growthScenario, scaleScenario } from './scenarios/lifecycle.ts'
 import { MANAGED_SCENARIOS } from './scenarios/managed.ts'
 import { multicastScenario } from './scenarios/multicast.ts'
@@ -85,6 +87,7 @@ const SCENARIOS: readonly Scenario[] = [
   storageScenario,
   outagesScenario,
   optionalReplicasScenario,
+  laptopScenario,
   guidesScenario,
   samplesScenario,
   restoreScenario,
@@ -206,7 +209,8 @@ async function runScenario(t: TestContext, scenario: Scenario): Promise<void> {
     await createScenario.run(context)
     sharedCluster = 'created'
   }
-  if (scenario !== createScenario) await scenario.run(context)
+  if (scenario.isPlanned && offersAll) await withoutAlarms(context, () => scenario.run(context))
+  else if (scenario !== createScenario) await scenario.run(context)
   await scenario.end?.(context)
 }
 

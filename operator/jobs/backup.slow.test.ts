@@ -14,6 +14,7 @@ import {
   startRelay,
   startS3Server,
 } from '@skep/testing/harness/s3.ts'
+import { JOB_REQUEST_VARIABLE } from '../api/names.ts'
 import { openBucket } from './bucket.ts'
 import { backUp, newFolder, restore } from './fixtures/jobs.ts'
 
@@ -45,6 +46,22 @@ test("retention on a volume deletes only this TrackerBackup's backups of this cl
   await assert.rejects(restore({ folder }), new RegExp(`backups of 5 clusters or TrackerBackups.*${old}`))
   await restore({ folder, file })
   assert.equal((await restore({ folder: newFolder({ [old]: readFileSync(join(folder, old)) }) })).file, old)
+})
+
+test('a second Job for the same request repeats neither a one-time backup nor a restore', async (t) => {
+  process.env[JOB_REQUEST_VARIABLE] = '2026-01-03T12:00:00Z'
+  t.after(() => delete process.env[JOB_REQUEST_VARIABLE])
+  const folder = newFolder()
+  const { file } = await backUp(lost, { folder })
+  const original = readFileSync(join(folder, file))
+  assert.partialDeepStrictEqual(await backUp(successor, { folder }), { file, hasCredentials: false })
+  assert.deepEqual(
+    [globSync('**/*.skep', { cwd: folder }), readFileSync(join(folder, file))],
+    [[file], original],
+  )
+  const flags = { folder, 'data-dir': newFolder() }
+  for (let i = 0; i < 2; i++)
+    assert.match((await restore(flags)).log, /"warnings":\["the backup has no credentials/)
 })
 
 test('a restore from a volume names a damaged backup and the next older one', async () => {

@@ -5,7 +5,7 @@
 
 import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
-import { mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
 import {
@@ -15,6 +15,7 @@ import {
 } from '@skep/runtime/backups/directory.ts'
 import {
   backupsNewestFirst,
+  findBackupAt,
   isBackupName,
   nextBackupName,
   obsoleteBackups,
@@ -24,6 +25,7 @@ import {
 import { readBackupSignature } from '@skep/runtime/backups/signature.ts'
 import { FAILURE, OK } from '@skep/runtime/exit-codes.ts'
 import { rename, syncPath } from '@skep/runtime/platform.ts'
+import { JOB_REQUEST_VARIABLE } from '../api/names.ts'
 import { type Bucket, openBucket } from './bucket.ts'
 import { parseFlags } from './flags.ts'
 
@@ -82,26 +84,38 @@ export function runBackupJob(args: string[]): Promise<number> {
     const scope = `${values.namespace}.${cluster}.`
     const listing = store.list(scope)
     // A backup is taken even if retention is impossible.
-    const earlier = await listing.catch(() => [])
+    const listed = await listing.catch(() => null)
+    const earlier = listed ?? []
+    // A one-time backup is named after its request, so that a second Job finds the file of the first.
+    const requestedAtMs = Date.parse(process.env[JOB_REQUEST_VARIABLE] ?? '')
+    const isOneTime = requestedAtMs > 0 && listed !== null
+    const saved = isOneTime ? findBackupAt(earlier, values.name, requestedAtMs) : undefined
+    if (saved !== undefined) return { file: saved, ...(await describeFile(await store.fetch(saved))) }
     const beganAtMs = Date.now()
     const path = join(folder, TEMPORARY_FILE_PREFIX + randomUUID())
     await saveFromAnyReplica(path, values.replica, flags)
-    const bytes = statSync(path).size
-    const clusterId = (await readBackupSignature(path))?.clusterId
-    if (clusterId === undefined) throw new Error(`cannot read the cluster ID in ${path}`)
+    const { clusterId, ...contents } = await describeFile(path)
     const series = seriesFor(clusterId, values.name, scope)
-    const file = nextBackupName(earlier, series, beganAtMs)
+    const file = isOneTime
+      ? nextBackupName([], series, requestedAtMs)
+      : nextBackupName(earlier, series, beganAtMs)
     await store.add(path, file)
     try {
       const keep = Math.max(1, Number(values.keep) || 1)
       for (const name of await store.deleteObsolete(await listing, series, keep))
         process.stdout.write(`deleted ${name}: keeping the newest ${keep}\n`)
-      return { file, bytes }
+      return { file, ...contents }
     } catch (error) {
       // A failed Job would be repeated, and add more backups that it cannot delete.
-      return { file, bytes, retentionError: (error as Error).message }
+      return { file, ...contents, retentionError: (error as Error).message }
     }
   })
+}
+
+async function describeFile(path: string) {
+  const header = await readBackupSignature(path)
+  if (header === null) throw new Error(`cannot read the cluster ID in ${path}`)
+  return { clusterId: header.clusterId, bytes: statSync(path).size, hasCredentials: header.hasCredentials }
 }
 
 async function saveFromAnyReplica(
@@ -136,13 +150,26 @@ export function runRestoreJob(args: string[]): Promise<number> {
   const { 'data-dir': dataDir, name, 'replica-address': address } = values
   const memberArgs = ['--data-dir', dataDir, '--name', name, '--replica-address', address]
   if (process.env.SKEP_MEMORY) memberArgs.push('--memory', process.env.SKEP_MEMORY)
+  // A second Job would fail, because the volume has data.
+  const request = process.env[JOB_REQUEST_VARIABLE]
+  const resultPath = request && join(dataDir, `restored-${request}.json`)
   return reportOutcome(async () => {
+    if (resultPath && existsSync(resultPath)) return JSON.parse(readFileSync(resultPath, 'utf8'))
     const store = await openStore(values)
     const file = values.file ?? newestBackupOf(await store.list(''))
     if (file === undefined) throw new Error(`no backup found in ${values['s3-url'] ?? 'the backup volume'}`)
     const path = await store.fetch(file)
-    const { code, lastLine } = await runSkepSubcommand(['ctl', 'snapshot', 'restore', path, ...memberArgs])
-    if (code === OK) return { file }
+    const { code, lastLine, warnings } = await runSkepSubcommand([
+      'ctl',
+      'snapshot',
+      'restore',
+      path,
+      ...memberArgs,
+    ])
+    if (code === OK) {
+      if (resultPath) writeFileSync(resultPath, JSON.stringify({ file, warnings }), { flush: true })
+      return { file, warnings }
+    }
     const failure = lastLine.replace(path, () => file)
     const isDamaged = (await runSkepSubcommand(['ctl', 'snapshot', 'check', path])).code === FAILURE
     throw new Error(isDamaged ? `${failure} ${await describeOlderBackup(store, file)}` : failure)
@@ -230,8 +257,10 @@ async function reportOutcome(job: () => Promise<object>): Promise<number> {
   }
 }
 
-/** Runs a skep subcommand, echoes its output, and returns its exit code and the last line of its output. */
-function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; lastLine: string }> {
+/** Runs a skep subcommand, echoes its output, and returns its exit code, last line and warnings. */
+function runSkepSubcommand(
+  args: readonly string[],
+): Promise<{ code: number; lastLine: string; warnings: string[] }> {
   return new Promise((resolve, reject) => {
     const child = spawn(process.execPath, [SKEP_CLI_PATH, ...args], { stdio: ['ignore', 'pipe', 'pipe'] })
     let text = ''
@@ -243,7 +272,9 @@ function runSkepSubcommand(args: readonly string[]): Promise<{ code: number; las
     child.on('error', reject)
     child.on('close', (code) => {
       const lastLine = text.trim().split('\n').at(-1)!
-      resolve({ code: code ?? FAILURE, lastLine: lastLine.replace(/^skep: /, '') })
+      // What follows a semicolon is advice for users of `skep ctl`.
+      const warnings = text.match(/(?<=^skep: warning: )[^;\n]+/gm) ?? []
+      resolve({ code: code ?? FAILURE, lastLine: lastLine.replace(/^skep: /, ''), warnings })
     })
   })
 }

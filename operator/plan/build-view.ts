@@ -8,6 +8,7 @@ import type { ObservedCluster, ObservedPod, ReplicaStatusReport } from '../api/o
 import { largestOddAtMost, parseDurationToMs, parseTimestampMs } from '../api/units.ts'
 import { decideOwnedObjects, recordedClusterId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
+import { findPlannedSinceTimes } from './planned-work.ts'
 import { computeDesiredScale, type DesiredScale, withReadReplicas } from './scaling.ts'
 import type { PlannerView, RaftLeader, RaftMemberWithHealth } from './view.ts'
 
@@ -36,12 +37,14 @@ export function buildPlannerView(observed: ObservedCluster, nowMs: number): Plan
   // The tracker applies hysteresis to this number. It is kept through elections.
   const readReplicas =
     leader === null ? (status.readReplicas ?? 0) : (leader.statusReport.shard?.readReplicas ?? 0)
+  const plannedSinceMs = findPlannedSinceTimes(observed, spec.pod.terminationGracePeriodSeconds, nowMs)
   const desired = capDesiredReplicas(
     computeDesiredScale(withReadReplicas(spec, readReplicas), {
       status,
       reports: [...reports.values()],
       pods: observed.pods,
       size: observed.statefulSet?.replicasWhenNotHibernated ?? null,
+      hasPlannedWork: plannedSinceMs.size > 0,
       nowMs,
     }),
     maxSchedulableReplicas(observed, spec),
@@ -65,6 +68,7 @@ export function buildPlannerView(observed: ObservedCluster, nowMs: number): Plan
     leader,
     raftMembers,
     unreachableSinceMs: findUnreachableSinceTimes(observed, reports, raftMembers, nowMs),
+    plannedSinceMs,
   }
 }
 

@@ -10,7 +10,13 @@ import { type ConditionState, conditionState } from '../api/types.ts'
 import { formatMebibytes, parseByteQuantity } from '../api/units.ts'
 import { MAX_LEADER_REPORT_AGE_MS } from './build-view.ts'
 import { recordedClusterId } from './decisions.ts'
-import { type Bottleneck, findBottleneck, relativeLoadOf, saturatedReplicasOf } from './load.ts'
+import {
+  type Bottleneck,
+  dropsRequests,
+  findBottleneck,
+  relativeLoadOf,
+  saturatedReplicasOf,
+} from './load.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
 import {
   joinNames,
@@ -37,8 +43,14 @@ const BOTTLENECK_REMEDIES: Record<Bottleneck, (names: string) => string> = {
  */
 export function overloadCondition(v: PlannerView, fault: ConditionState | null): ConditionState | null {
   const overload = findOverload(v)
-  if (fault === null) return overload ?? tableWarningOf(v)
+  if (fault === null) return (isBusyWithPlannedWork(v) ? null : overload) ?? tableWarningOf(v)
   return overload === null ? fault : { ...fault, message: `${fault.message}; ${overload.message}` }
+}
+
+/** True if planned work may be why replicas have become busy, and they still serve all requests. */
+function isBusyWithPlannedWork({ plannedSinceMs, reports, status }: PlannerView): boolean {
+  const wasOverloaded = status.conditions?.some(({ reason }) => reason === 'Overloaded')
+  return plannedSinceMs.size > 0 && !wasOverloaded && !reports.values().some(dropsRequests)
 }
 
 /** A bottleneck and saturated serving threads are independent, so each gets its own remedy. */

@@ -16,6 +16,8 @@ import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
 import { specNotAppliedCondition } from './overrides.ts'
+import { isOutagePlanned, isRiskPlanned, readinessOf } from './planned-work.ts'
+import { restoreCondition } from './restore.ts'
 import { stalledConditionOfShards, worstConditionOfShards } from './shards-status.ts'
 import { storageSizeOf } from './storage.ts'
 import {
@@ -30,6 +32,7 @@ import {
   type PlannerView,
   podAndNodeOf,
   podNameOf,
+  slowLeaderOf,
   tolerableVoterFailures,
   votersOf,
   whySilent,
@@ -51,10 +54,10 @@ const MIN_ANNOUNCES_FOR_NAT_CHECK = 200
  * Reasons of the Ready condition that imply that all replicas of the cluster were ready at some earlier time.
  */
 const ONCE_READY_REASON_PATTERN =
-  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernated|DiskWriteFailed|CommitsStalled|HealthUnknown)$/
+  /^(Serving|Electing|NoLeader|NoEndpoint|QuorumLost|ControlAPIUnreachable|Hibernating|Hibernated|Restarting|DiskWriteFailed|CommitsStalled|HealthUnknown)$/
 /** Matches the planner's reason codes that indicate a problem and set the Degraded condition. */
 const DEGRADED_REASON_PATTERN =
-  /^(InvalidSpec|SpecNotApplied|ForeignCluster|NoLeader|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
+  /^(InvalidSpec|SpecNotApplied|ForeignCluster|QuorumLost|ControlAPIUnreachable|Recovering|RecoverRefused|RecoverFailed|RestoreFailed|PurgeFailed|NetworkKeyMissing|VersionSkew|WaitingForExistingCluster|WaitingForCertificate)$/
 
 export function computeClusterConditions(
   v: PlannerView,
@@ -63,9 +66,8 @@ export function computeClusterConditions(
   attempts: readonly StepAttempt[],
 ): Condition[] {
   const health = clusterHealthOf(v, { members: memberStatusEntriesOf(v), voters: countKnownVoters(v) })
-  const formed = ONCE_READY_REASON_PATTERN.test(
-    v.status.conditions?.find((c) => c.type === 'Ready')?.reason ?? '',
-  )
+  const formed = ONCE_READY_REASON_PATTERN.test(readinessOf(v.status)?.reason ?? '')
+  const isHibernated = v.spec.hibernated && v.pods.size === 0
   // A new or hibernated cluster is not expected to serve.
   const outage = formed && !v.spec.hibernated ? health.outage : null
   const own = [specNotAppliedCondition(v), failingStepsCondition(attempts, v.nowMs)].reduce(
@@ -74,7 +76,9 @@ export function computeClusterConditions(
   )
   const degraded = worstConditionOfShards(v, 'Degraded', own)
   const all: Record<ConditionType, ConditionState | null> = {
-    Ready: readyCondition(v, health, formed),
+    // kstatus would wait for a Ready condition that is not True.
+    Ready: isHibernated ? null : readyCondition(v, health, formed),
+    Hibernated: isHibernated ? conditionState('True', 'Hibernated', 'spec.hibernated is set') : null,
     Progressing: settled
       ? conditionState('False', 'Reconciled', decision.message)
       : conditionState(
@@ -91,16 +95,20 @@ export function computeClusterConditions(
       decision.reason,
       decision.message,
     ),
-    Degraded: outage === null ? degraded : degradedInOutage(degraded, outage, health.summary),
+    Degraded:
+      outage === null || outage.reason === 'Restarting'
+        ? degraded
+        : degradedInOutage(degraded, outage, health.summary),
     QuorumAtRisk: worstConditionOfShards(
       v,
       'QuorumAtRisk',
-      outage ?? health.risk ?? quorumAtRiskCondition(v),
+      outage ?? (v.spec.hibernated ? null : health.risk) ?? quorumAtRiskCondition(v),
     ),
     ClientIPPreserved: clientIPPreservedCondition(v),
     ServicesReady: servicesReadyCondition(v),
     MulticastReady: multicastReadyCondition(v),
     CertificatesReady: certificatesReadyCondition(v),
+    RestoreComplete: restoreCondition(v),
   }
   return Object.entries(all).flatMap(([type, s]) =>
     s === null ? [] : nextCondition(v.observed.trackerCluster, type, s, v.nowMs),
@@ -120,8 +128,11 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
   const readyCount = countReadyPods(v)
   if (v.clusterID === null)
     return conditionState('False', 'Bootstrapping', 'the cluster has not bootstrapped yet')
-  if (v.spec.hibernated && v.pods.size === 0)
-    return conditionState('False', 'Hibernated', 'the cluster is hibernated: spec.hibernated is set')
+  if (v.spec.hibernated && !v.spec.paused)
+    return conditionState('False', 'Hibernating', 'the replicas are stopping: spec.hibernated is set')
+  const leader = v.leader?.podName ?? slowLeaderOf(v)
+  if (formed && isOutagePlanned(v) && (readyCount === 0 || leader === null))
+    return conditionState('False', 'Restarting', 'waiting for the voters to start')
   if (formed && v.leader !== null && readyCount === 0 && outage?.reason !== 'CommitsStalled')
     return conditionState(
       'False',
@@ -129,12 +140,6 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
       `${v.leader.podName} is the leader, but no replica is ready to serve clients`,
     )
   if (outage !== null) return conditionState('False', formed ? outage.reason : 'Forming', message)
-  if (v.leader === null && v.reports.size < v.pods.size)
-    return conditionState(
-      'Unknown',
-      'ControlAPIUnreachable',
-      'replicas are ready, but the operator cannot reach their control API',
-    )
   const skipped = memberStatusEntriesOf(v).filter((m) => m.skipped).length
   if (!formed && (readyCount + skipped < v.desiredScale.replicas || votersOf(v).length < v.desiredVoterCount))
     return conditionState(
@@ -142,10 +147,16 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
       'Forming',
       `${readyCount} of ${formatCount(v.desiredScale.replicas, 'replica')} ready, ${votersOf(v).length} of ${formatCount(v.desiredVoterCount, 'voter')}`,
     )
+  if (leader === null && v.reports.size < readyCount)
+    return conditionState(
+      'Unknown',
+      'ControlAPIUnreachable',
+      'replicas are ready, but the operator cannot reach their control API',
+    )
   // Keep the Ready condition True during an election: replicas stay ready for ten seconds without a leader.
-  if (v.leader === null)
+  if (leader === null)
     return conditionState('True', 'Electing', 'no replica responds as the leader; replicas are still ready')
-  if (v.observed.sharding?.list === null)
+  if (v.leader !== null && v.observed.sharding?.list === null)
     return conditionState(
       'Unknown',
       'HealthUnknown',
@@ -154,8 +165,7 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
   return conditionState(
     'True',
     'Serving',
-    message ||
-      `${v.leader.podName} is the leader, ${formatCount(readyCount, 'replica')} ready to serve clients`,
+    message || `${leader} is the leader, ${formatCount(readyCount, 'replica')} ready to serve clients`,
   )
 }
 
@@ -180,7 +190,9 @@ function degradedCondition(
 
 /** Returns the Degraded condition for a replica that is unreachable or cannot start, or null if none is. */
 function failedReplicaCondition(v: PlannerView): ConditionState | null {
-  const silent = [...v.unreachableSinceMs].filter(([i]) => v.pods.has(i) || memberOfPod(v, i) !== null)
+  const silent = [...v.unreachableSinceMs].filter(
+    ([i]) => !v.plannedSinceMs.has(i) && (v.pods.has(i) || memberOfPod(v, i) !== null),
+  )
   // A member counts as unreachable after 15 s. A pod that has not joined yet gets two minutes, since it may
   // still be pulling its image.
   const unreachable = silent.filter(
@@ -195,7 +207,7 @@ function failedReplicaCondition(v: PlannerView): ConditionState | null {
     )
   }
   const partitioned = v.raftMembers.find(
-    (m) => !m.isReachableFromLeader && m.podOrdinal !== null && v.reports.has(m.podOrdinal),
+    (m) => !m.isReachableFromLeader && v.reports.has(m.podOrdinal!) && !v.plannedSinceMs.has(m.podOrdinal!),
   )
   if (
     partitioned !== undefined &&
@@ -207,11 +219,7 @@ function failedReplicaCondition(v: PlannerView): ConditionState | null {
   if (v.claims.get(0)?.bindingError) return conditionState('True', 'PodCannotStart', whyPodCannotStart(v, 0)!)
   for (const ordinal of v.pods.keys()) {
     const why = whyPodCannotStart(v, ordinal)
-    if (
-      why !== null &&
-      v.pods.get(ordinal)?.isReady === false &&
-      !/^(ContainerCreating|PodInitializing)$/.test(v.pods.get(ordinal)!.waitingReason)
-    )
+    if (why !== null && !v.pods.get(ordinal)!.isReady && !v.plannedSinceMs.has(ordinal))
       return conditionState('True', 'PodCannotStart', why)
   }
   return null
@@ -233,7 +241,9 @@ function capacityCondition(v: PlannerView): ConditionState {
 function quorumAtRiskCondition(v: PlannerView): ConditionState {
   if (v.pods.size === 0) return conditionState('Unknown', 'Stopped', 'no replicas are running')
   if (v.leader === null)
-    return conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
+    return slowLeaderOf(v) === null
+      ? conditionState('Unknown', 'NoLeader', 'quorum health is unknown without a leader')
+      : conditionState('Unknown', 'WaitingForLeader', 'quorum health is unknown until the leader responds')
   const all = votersOf(v)
   const more = tolerableVoterFailures(all)
   if (all.length === 1)
@@ -252,7 +262,8 @@ function quorumAtRiskCondition(v: PlannerView): ConditionState {
     v,
     all.filter((m) => m.isReachableFromLeader),
   )
-  if (shared.length > more)
+  const spare = isRiskPlanned(v) || v.spec.hibernated ? (all.length - 1) / 2 : more
+  if (shared.length > spare)
     return conditionState(
       v.spec.topologySpread.nodes === 'Off' ? 'False' : 'True',
       'SharedNode',
@@ -411,6 +422,7 @@ export function computeClusterStatus(
     memory: tableMemoryOf(v),
     storageSize: storageSizeOf(v),
     version,
+    usesPasskeys: (leader ? leader.statusReport.usesPasskeys : before.usesPasskeys) || undefined,
     announceURLs: announceURLs.length === 0 ? undefined : announceURLs,
     operator: before.operator,
     members: memberStatusEntriesOf(v),
@@ -443,6 +455,7 @@ function memberStatusEntryOf(v: PlannerView, ordinal: number): MemberStatusEntry
   const report = v.reports.get(ordinal)
   const member = memberOfPod(v, ordinal)
   const silent = v.unreachableSinceMs.get(ordinal)
+  const planned = v.plannedSinceMs.get(ordinal)
 
   const detail =
     whyPodCannotStart(v, ordinal) ??
@@ -460,6 +473,7 @@ function memberStatusEntryOf(v: PlannerView, ordinal: number): MemberStatusEntry
     version: report?.skepVersion,
     node: pod?.nodeName || undefined,
     unreachableSince: silent === undefined ? undefined : formatRfc3339(silent),
+    plannedSince: planned === undefined ? undefined : formatRfc3339(planned),
     skipped: isUnavailableOptionalReplica(v, ordinal) || undefined,
     detail: detail || undefined,
   }

@@ -10,7 +10,11 @@ import {
 } from '@skep/wire/tracker/health.ts'
 import { shardNumberOf } from '../api/labels.ts'
 import { type ConditionState, conditionState, type TrackerClusterStatus } from '../api/types.ts'
+import { hasPlannedWork, isOutagePlanned, isRiskPlanned } from './planned-work.ts'
 import { type PlannerView, podAndNodeOf } from './view.ts'
+
+/** The problems that a restart can cause. */
+const PLANNED_PROBLEM_PATTERN = /^(not_fault_tolerant|unreachable|no_quorum|no_leader|config_behind)$/
 
 export type ClusterHealth = ReturnType<typeof clusterHealthOf>
 
@@ -22,9 +26,16 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
   const summary = shardNumberOf(v.observed.trackerCluster) === 0 ? `${sentence}; ` : ''
   // A cluster without pods has no names to list.
   const message = summary + problems.join('; ').replace(' ()', '')
+  const isPlanned = ({ kind, shard }: (typeof health.problems)[number]): boolean => {
+    if (!PLANNED_PROBLEM_PATTERN.test(kind)) return false
+    // In its own health, every cluster is shard 0.
+    if (shard !== 0) return hasPlannedWork(v, shard)
+    return kind === 'not_fault_tolerant' ? isRiskPlanned(v) : isOutagePlanned(v)
+  }
+  const faults: typeof health.problems = health.problems.filter((problem) => !isPlanned(problem))
   /** Returns a True condition if one of the problems is of these kinds. */
-  const report = (kinds: RegExp, reason: string): ConditionState | null =>
-    health.problems.some(({ kind }) => kinds.test(kind)) ? conditionState('True', reason, message) : null
+  const report = (kinds: RegExp, reason: string, problems = faults): ConditionState | null =>
+    problems.some(({ kind }) => kinds.test(kind)) ? conditionState('True', reason, message) : null
   const uncommitted = report(/disk_f/, 'DiskWriteFailed') ?? report(/stalled/, 'CommitsStalled')
   return {
     /** The start of `message`. */
@@ -33,7 +44,10 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
     message: health.state === 'healthy' ? '' : message,
     outage:
       health.state === 'outage'
-        ? (report(/unreachable|no_quorum/, 'QuorumLost') ?? report(/no_leader/, 'NoLeader') ?? uncommitted)
+        ? (report(/unreachable|no_quorum/, 'QuorumLost') ??
+          report(/no_leader/, 'NoLeader') ??
+          uncommitted ??
+          report(/./, 'Restarting', health.problems.filter(isPlanned)))
         : null,
     /**
      * A problem that no restart of a pod explains. A bad link is not one: the cluster works around it, or the
@@ -44,7 +58,9 @@ export function clusterHealthOf(v: PlannerView, own: TrackerClusterStatus) {
       report(/config_behind/, 'ConfigBehind') ??
       report(/disk_slow|(?<!nearly)_full|overloaded|requests_failing/, 'RequestsFailing') ??
       report(/nearly_full/, 'TableNearlyFull'),
-    risk: report(/not_fault_tolerant/, 'NoFaultTolerance'),
+    risk:
+      report(/not_fault_tolerant/, 'NoFaultTolerance') ??
+      report(/not_fault_tolerant/, 'Restarting', health.problems),
   }
 }
 

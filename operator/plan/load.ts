@@ -29,10 +29,16 @@ const BOTTLENECKS = {
 
 export type Bottleneck = keyof typeof BOTTLENECKS
 
-/** Returns the first bottleneck that any replica has, with those replicas, or null if there is none. */
+/**
+ * Returns the first bottleneck that any replica has, with those replicas, or null if there is none.
+ * `isReplication` is true if only the leader is busy with commits, so that fewer followers would relieve it.
+ */
 export function findBottleneck(reports: readonly ReplicaStatusReport[]) {
-  for (const [kind, applies] of Object.entries(BOTTLENECKS))
-    if (reports.some(applies)) return { kind: kind as Bottleneck, replicas: reports.filter(applies) }
+  for (const [kind, applies] of Object.entries(BOTTLENECKS)) {
+    const replicas = reports.filter(applies)
+    const isReplication = kind === 'commits' && replicas.every((r) => r.isLeader && isBusyWithCommits(r))
+    if (replicas.length > 0) return { kind: kind as Bottleneck, replicas, isReplication }
+  }
   return null
 }
 
@@ -40,7 +46,7 @@ function isBusyWithCommits({ utilization }: ReplicaStatusReport): boolean {
   return (utilization?.commits ?? 0) > MAX_COMMIT_UTILIZATION
 }
 
-function dropsRequests({ utilization }: ReplicaStatusReport): boolean {
+export function dropsRequests({ utilization }: ReplicaStatusReport): boolean {
   return (utilization?.droppedShare ?? 0) > MAX_FAILED_SHARE
 }
 

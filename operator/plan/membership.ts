@@ -7,6 +7,7 @@ import { replicaClaimName } from '../api/names.ts'
 import type { ObservedPod, RaftMember } from '../api/observed.ts'
 import { formatRfc3339, largestOddAtMost, majorityOf } from '../api/units.ts'
 import { whyPodCannotStart } from './lifecycle.ts'
+import { isOutagePlanned } from './planned-work.ts'
 import {
   chooseNextLeader,
   countReadyPods,
@@ -23,6 +24,7 @@ import {
   type RaftLeader,
   type RaftMemberWithHealth,
   resizeStep,
+  slowLeaderOf,
   stepDecision,
   tolerableVoterFailures,
   votersOf,
@@ -49,10 +51,14 @@ const CRASH_LOOP_RESET_MS = 600_000
  */
 export function waitForLeader(v: PlannerView): PlannerDecision | null {
   if (v.leader !== null) return null
+  const slow = slowLeaderOf(v)
+  if (slow !== null)
+    return waitDecision('WaitingForLeader', `waiting for the leader ${slow} to respond`, 1000)
+  if (isOutagePlanned(v)) return waitDecision('Starting', 'waiting for the voters to start', 1000)
   const reached = countReachableVoters(v)
   const known = countKnownVoters(v)
   if (known === 0 || reached >= majorityOf(known))
-    return waitDecision('NoLeader', 'waiting for a leader to be elected or to respond', 1000)
+    return waitDecision('NoLeader', 'waiting for a leader to be elected', 1000)
   if (countReadyPods(v) > v.reports.size)
     return waitDecision(
       'ControlAPIUnreachable',
@@ -163,7 +169,7 @@ export function planLostMemberReplacement(v: PlannerView): PlannerDecision[] {
     const claim = v.claims.get(ordinal)
     // Skip an unreachable replica if its pod is missing, or if its pod and claim are already being deleted.
     if (pod === undefined || (claim?.isTerminating === true && pod.isTerminating)) continue
-    if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs) continue
+    if (v.nowMs - Math.max(since, pod.createdAtMs) < graceMs || v.plannedSinceMs.has(ordinal)) continue
     // Skip a replica whose PersistentVolumeClaim is still Pending, because a new claim would not help.
     if (claim?.phase === 'Pending') continue
     if (failsWithAnyVolume(v, pod)) continue

@@ -17,6 +17,7 @@ import * as lifecycle from './lifecycle.ts'
 import * as membership from './membership.ts'
 import { isPodTemplateCurrent, planApplyOfDriftedObjects, planJobRecreation } from './objects.ts'
 import { waitWhileSpecIsOverridden } from './overrides.ts'
+import { withPlannedStep } from './planned-work.ts'
 import { continueQuorumRecovery, startRecoveryIfAnnotated } from './recovery.ts'
 import {
   isPodRestarting,
@@ -163,7 +164,7 @@ export function planReconcile(observed: ObservedCluster, nowMs: number): Reconci
   const conditions = computeClusterConditions(v, decision, settled, attempts)
   // The status is the only effect of some steps, so it must be that of a retried step too.
   const recorded = executed?.step.kind.startsWith('record-') ? executed : decision
-  const ownStatus = computeClusterStatus(v, recorded, settled, conditions)
+  const ownStatus = computeClusterStatus(withPlannedStep(v, executed?.step), recorded, settled, conditions)
   const { reason, message, requeueAfterMs } = executed ?? decision
   const { fingerprint, count } = attempts.at(-1) ?? {}
   const lastStep = executed
@@ -175,10 +176,13 @@ export function planReconcile(observed: ObservedCluster, nowMs: number): Reconci
     message,
     attempts,
     conditions,
-    events: kubeEventsToRecord(v, count === 1 ? executed : null, conditions),
+    // With a stale cache, the status is not written, so its changes are not events either.
+    events: observed.staleCacheReason ? [] : kubeEventsToRecord(v, count === 1 ? executed : null, conditions),
     requeueAfterMs: Math.min(
       requeueAfterMs ?? (executed ? REQUEUE_AFTER_STEP_MS : REQUEUE_WHILE_WAITING_MS),
       v.objectDecisions.serviceTargets.length > 0 ? FAILOVER_POLL_INTERVAL_MS : Number.POSITIVE_INFINITY,
+      // The restart of another shard does not trigger a reconcile when it ends.
+      conditions.some((c) => c.reason === 'Restarting') ? REQUEUE_WHILE_WAITING_MS : Number.POSITIVE_INFINITY,
       Math.max(100, Math.min(nextRetryMs, v.desiredScale.msUntilNextScalingDecision)),
     ),
     // The round trip drops undefined fields, as the API server does.
@@ -203,6 +207,8 @@ function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
     const member = memberOfPod(v, i)
     if (v.pods.get(i)?.isReady === true && member?.isCaughtUp === true) continue
     const report = v.reports.get(i)
+    if (member !== null && !member.isReachableFromLeader && v.plannedSinceMs.has(i))
+      return waitDecision('Starting', `${member.name} is restarting`, 500)
     if (member !== null && !member.isReachableFromLeader)
       return report === undefined
         ? waitDecision(
@@ -225,9 +231,9 @@ function waitForPodsOrKeyRotation(v: PlannerView): PlannerDecision | null {
   return key === null ? null : waitDecision('RotatingKey', key)
 }
 
-const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved)$/
-/** Reasons that every new cluster passes through, and that cause no warning. */
-const STARTUP_REASON_PATTERN = /^(Bootstrapping|Forming|LoadBalancerPending)$/
+const HEALTHY_WHEN_TRUE_TYPE_PATTERN = /^(\w*Ready|ClientIPPreserved|RestoreComplete|Hibernated)$/
+/** Reasons that planned work passes through, and that cause no warning. */
+const PLANNED_REASON_PATTERN = /^(Bootstrapping|Forming|LoadBalancerPending|OneVoter|Restarting|Hibernating)$/
 
 function kubeEventsToRecord(
   v: PlannerView,
@@ -247,7 +253,7 @@ function kubeEventsToRecord(
     const bad = c.status === (HEALTHY_WHEN_TRUE_TYPE_PATTERN.test(c.type) ? 'False' : 'True')
     const unchanged = before?.status === c.status && before.reason === c.reason
     if (c.type === 'Progressing' || c.type === 'Reconciling' || unchanged) continue
-    if (bad && !STARTUP_REASON_PATTERN.test(c.reason))
+    if (bad && !PLANNED_REASON_PATTERN.test(c.reason))
       events.push({ type: 'Warning', reason: c.reason, message: `${c.type} is ${c.status}: ${c.message}` })
     else if (/Ready$/.test(c.type) && c.status === 'True' && before?.status !== 'True')
       events.push({ type: 'Normal', reason: c.type, message: c.message })

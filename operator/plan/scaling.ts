@@ -33,6 +33,8 @@ export type ScalingInputs = {
    * the status has no autoscaling state. Null if there is no StatefulSet.
    */
   readonly size: number | null
+  /** True while the operator starts, restarts or stops a replica. */
+  readonly hasPlannedWork: boolean
   readonly nowMs: number
 }
 
@@ -81,7 +83,9 @@ export function computeDesiredScale(spec: SpecWithDefaults, inputs: ScalingInput
     replicas: current,
     autoscalingState: mayStillBeHigh ? { ...history, highSince } : history,
   }
-  if (load === null) return unchanged
+  // During planned work, fewer replicas carry the load and new ones are slow. That starts no period.
+  if (load === null || (inputs.hasPlannedWork && (highSince === undefined || load.ratio <= 1)))
+    return unchanged
 
   const sizes =
     load.ratio > 1
@@ -126,7 +130,9 @@ function smallerSizes(a: AutoscalingSpec, current: number, ratio: number, inputs
   const { reports } = inputs
   const scheduled = scheduledPodsOf(inputs, current).length
   const isKnown = countMeasuredPods(inputs, current) === scheduled
-  if (!isKnown || findBottleneck(reports) !== null || saturatedReplicasOf(reports).length > 0) return []
+  const bottleneck = findBottleneck(reports)
+  if (!isKnown || (bottleneck && !bottleneck.isReplication) || saturatedReplicasOf(reports).length > 0)
+    return []
   const needed = Math.ceil((scheduled * ratio) / SCALE_DOWN_LOAD_FRACTION)
   return [...Array(current + 1).keys()]
     .slice(Math.max(a.min, current - MAX_REPLICAS_PER_CHANGE, needed))

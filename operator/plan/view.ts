@@ -68,6 +68,8 @@ export type PlannerView = {
    * milliseconds since the epoch.
    */
   readonly unreachableSinceMs: ReadonlyMap<number, number>
+  /** By ordinal, when the operator began to start, restart or stop the replica (planned-work.ts). */
+  readonly plannedSinceMs: ReadonlyMap<number, number>
 }
 
 export function votersOf(v: PlannerView): RaftMemberWithHealth[] {
@@ -91,6 +93,24 @@ export function whySilent(
         'MemberPartitioned',
         `${name} is reachable from the operator, but not from the leader (${v.leader!.podName})`,
       ]
+}
+
+/** An idle cluster is polled every ten seconds, so this allows for a few missed status requests. */
+const SLOW_LEADER_MS = 18_000
+
+/**
+ * Returns the name of a leader that has not responded to the operator in time, although the latest report
+ * knows it. Returns null during an election.
+ */
+export function slowLeaderOf(v: PlannerView): string | null {
+  const staying = v.observed.pods.filter((pod) => !pod.isTerminating)
+  const [latest] = v.observed.members
+    .filter((m) => staying.some(({ uid }) => uid === m.podUid))
+    .filter((m) => m.reportAgeMs <= SLOW_LEADER_MS && m.report?.clusterID === v.clusterID)
+    .sort((a, b) => b.report!.term - a.report!.term || a.reportAgeMs - b.reportAgeMs)
+  if (latest === undefined || !v.pods.get(latest.ordinal)!.isReady) return null
+  const { members, leaderID } = latest.report!
+  return members.find(({ id }) => id === leaderID)?.name ?? null
 }
 
 export function countReadyPods(v: PlannerView): number {
@@ -146,6 +166,7 @@ export function isUnavailableOptionalReplica(v: PlannerView, ordinal: number, mi
     votersOf(v).length >= Math.min(minVoters, v.desiredVoterCount) &&
     !votersOf(v).some((m) => m.podOrdinal === ordinal) &&
     !(pod?.isReady && member?.isCaughtUp) &&
+    !v.plannedSinceMs.has(ordinal) &&
     v.nowMs - downSinceMs >= POD_RESTART_DEADLINE_MS
   )
 }

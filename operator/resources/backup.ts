@@ -5,7 +5,7 @@
 import type { KubeObject } from '../api/clients.ts'
 import type { SpecWithDefaults } from '../api/defaults.ts'
 import { BACKUP_NAME_LABEL, ownedObjectMetadata, ownerReferencesTo, standardLabels } from '../api/labels.ts'
-import { CONTROL_API_PORT, headlessServiceName, replicaPodName } from '../api/names.ts'
+import { CONTROL_API_PORT, headlessServiceName, JOB_REQUEST_VARIABLE, replicaPodName } from '../api/names.ts'
 import { applyDefaults } from '../api/schema.ts'
 import { BACKUP_SPEC_SCHEMA, type TrackerBackup, type TrackerCluster } from '../api/types.ts'
 import { SERVER_CERTIFICATE_PATH, serverCertificateOnlyVolume } from './certificates.ts'
@@ -73,16 +73,24 @@ export function buildBackupJobOrCronJob(
   }
   const { clusterName } = backup.spec
   const certificate = serverCertificateOnlyVolume(clusterName, s)
+  const { creationTimestamp } = backup.metadata
+  const env = backup.spec.schedule ? undefined : [{ name: JOB_REQUEST_VARIABLE, value: creationTimestamp }]
   const job = {
     backoffLimit: 2,
     activeDeadlineSeconds: BACKUP_JOB_DEADLINE_SECONDS,
     template: {
       metadata: { labels: backupLabels(backup) },
-      spec: buildJobPodSpec(clusterName, s, backupArgsOf(backup, s, size), [
-        ...backupVolumesOf(backupLocationOf(backup)),
-        { volume: networkKeyVolume(clusterName, s), mount: NETWORK_KEY_MOUNT },
-        ...(certificate === null ? [] : [certificate]),
-      ]),
+      spec: buildJobPodSpec(
+        clusterName,
+        s,
+        backupArgsOf(backup, s, size),
+        [
+          ...backupVolumesOf(backupLocationOf(backup)),
+          { volume: networkKeyVolume(clusterName, s), mount: NETWORK_KEY_MOUNT },
+          ...(certificate === null ? [] : [certificate]),
+        ],
+        env,
+      ),
     },
   }
   if (backup.spec.schedule === undefined) return { apiVersion: 'batch/v1', kind: 'Job', metadata, spec: job }

@@ -55,6 +55,7 @@ export function buildReplicaConfigMap(
     data[`${replicaPodName(name, i)}.json`] = formatConfigJson({
       'allow-private-ips': s.allowPrivate,
       passkeys: s.passkeys,
+      'hot-torrent-rate': s.hotTorrentRate,
       ...identityAndJoinOptions(resource, i, decisions),
     })
   return {
@@ -113,7 +114,6 @@ function optionsNeedingRestart(s: SpecWithDefaults): Record<string, unknown> {
     'prefer-highest': s.preferHighest ? 'on' : 'off',
     keepalive: s.keepalive,
     consistency: s.consistency,
-    'hot-torrent-rate': s.hotTorrentRate,
     'data-dir': DATA_MOUNT_PATH,
     'network-key-file': `${NETWORK_KEY_MOUNT_PATH}/network.key`,
     // Two spellings of one size must give the same template.

@@ -9,7 +9,13 @@ import {
   ownedObjectMetadata,
   REPLICA_ORDINAL_LABEL,
 } from '../api/labels.ts'
-import { jobName, replicaClaimName, replicaDnsNameAndPort, replicaPodName } from '../api/names.ts'
+import {
+  JOB_REQUEST_VARIABLE,
+  jobName,
+  replicaClaimName,
+  replicaDnsNameAndPort,
+  replicaPodName,
+} from '../api/names.ts'
 import type { JobPurpose } from '../api/observed.ts'
 import type { TrackerCluster, TrackerClusterSpec } from '../api/types.ts'
 import type { VolumeAndMount } from './certificates.ts'
@@ -51,7 +57,13 @@ export function buildReplicaVolumeJob(
   }
   const backup = source === null ? [] : backupVolumesOf(source)
   const volumes = [claimVolume('data', replicaClaimName(name, ordinal), DATA_MOUNT_PATH), ...backup]
-  const env = purpose === 'restore' ? [{ name: 'SKEP_MEMORY', value: s.memory }] : undefined
+  const env =
+    purpose === 'restore'
+      ? [
+          { name: 'SKEP_MEMORY', value: s.memory },
+          { name: JOB_REQUEST_VARIABLE, value: resource.metadata.uid },
+        ]
+      : undefined
   return {
     apiVersion: 'batch/v1',
     kind: 'Job',

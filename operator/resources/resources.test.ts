@@ -137,7 +137,7 @@ test('each spec in testdata/objects.txt produces its expected Kubernetes objects
       const backup = {
         apiVersion: 'skep.dev/v1alpha1',
         kind: 'TrackerBackup',
-        metadata: { ...resource.metadata, name: 'nightly' },
+        metadata: { ...resource.metadata, name: 'nightly', creationTimestamp: '2026-01-03T12:00:00Z' },
         spec: given as unknown as TrackerBackup['spec'],
       } satisfies TrackerBackup
       const generated = [

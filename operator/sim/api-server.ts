@@ -260,6 +260,8 @@ export type FaultInjectionState = {
   requestFailureProbability: number
   /** The kind of write that always fails, or null. */
   refusedWrite: WriteKind | null
+  /** A pod that serves, but responds too slowly to the operator. */
+  slowPodName?: string | undefined
   /** The name of an object that the operator may not read. */
   unreadableName?: string | undefined
   /**

@@ -55,6 +55,10 @@ export class SimulatedKubernetes {
   readonly hasNodeLocalVolumes: boolean
   /** True if only the volumes record the size of the table, so that a replica must fail to reveal it. */
   isTableSizeUnknowable = false
+  /** Returns the extra time that a new pod needs for its image. */
+  imagePullMs = (_node: string, _image: string): number => 0
+  /** True if the scheduler chooses a node with the fewest replicas. */
+  spreadsPods = false
   nowMs = 0
 
   constructor(server: ApiServer, group: RaftGroup, random: Random, nodes: number) {
@@ -230,7 +234,9 @@ export class SimulatedKubernetes {
         this.apiServer.updateObject(pod, { status: { phase: 'Pending', conditions } })
         continue
       }
-      const node = this.random.pick(fits)
+      const podsOn = (name: string) => this.listReplicaPods().filter((p) => nodeNameOf(p) === name).length
+      const node = this.spreadsPods ? fits.sort((a, b) => podsOn(a) - podsOn(b))[0]! : this.random.pick(fits)
+      const pullMs = this.imagePullMs(node, replicaPod.trackerContainerOf(pod).image!)
       this.nodeNamesByClaimUid.set(claim.metadata.uid!, bound ?? node)
       this.apiServer.updateObject(claim, {
         spec: { ...claim.spec, volumeName: claim.metadata.uid },
@@ -241,7 +247,7 @@ export class SimulatedKubernetes {
         status: { phase: 'Pending' },
       })
       this.containersByPodUid.set(pod.metadata.uid!, {
-        nextStartAtMs: this.nowMs + this.random.between(300, 3000),
+        nextStartAtMs: this.nowMs + pullMs + this.random.between(300, 3000),
         lastExit: null,
         hasStarted: false,
         stopAtMs: null,
@@ -371,7 +377,9 @@ export class SimulatedKubernetes {
       isDraining: false,
     })
     c.nextSecretReloadAtMs = this.nowMs + this.random.between(1000, 60_000)
-    const containerStatuses = [{ name: 'tracker', state: { running: {} } }]
+    const containerStatuses = [
+      { name: 'tracker', state: { running: { startedAt: formatRfc3339(this.nowMs) } } },
+    ]
     this.apiServer.updateObject(this.apiServer.get('Pod', 'n', name)!, {
       status: { phase: 'Running', podIP: `10.0.0.${uid}`, conditions: [], containerStatuses },
     })
@@ -444,7 +452,13 @@ export class SimulatedKubernetes {
         claim?.metadata.uid ?? '',
       )
       const type = error === '' ? 'Complete' : 'Failed'
-      this.apiServer.updateObject(job, { status: { conditions: [{ type, status: 'True', reason: error }] } })
+      this.apiServer.updateObject(job, {
+        status: {
+          conditions: [
+            { type, status: 'True', reason: error, lastTransitionTime: formatRfc3339(this.nowMs) },
+          ],
+        },
+      })
     }
   }
 

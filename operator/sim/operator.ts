@@ -12,11 +12,13 @@ import {
   type KubernetesApi,
   type MembershipRequestOutcome,
   type ReplicaControlApi,
+  type WatchedKind,
 } from '../api/clients.ts'
 import type { ReconcilePlan } from '../api/steps.ts'
+import { reconcileBackup } from '../controller/backup.ts'
 import type { ReconcileContext } from '../controller/context.ts'
 import { reconcileCluster } from '../controller/reconcile.ts'
-import { keysToReconcile } from '../controller/workers.ts'
+import { keysToReconcile, parseQueueKey } from '../controller/workers.ts'
 import { createWorkQueue } from '../kube/queue.ts'
 import { REFUSAL_REASON } from './admission.ts'
 import {
@@ -38,6 +40,8 @@ export type SimEnvironment = {
   readonly faultInjection: FaultInjectionState
   readonly invariants: InvariantChecker
   readonly random: Random
+  /** The Warning events so far, as `reason: message`. */
+  readonly warnings: string[]
   nowMs(): number
   writeTraceLine(line: string): void
 }
@@ -88,8 +92,9 @@ export class SimulatedOperator {
     const { random } = this.environment
     if (this.cache.unappliedChangeCount > 0 && !random.chance(cacheLagProbability)) {
       const maxChanges = random.chance(0.8) ? Number.POSITIVE_INFINITY : random.between(1, 4)
+      const namesIn = (_: string, kind: WatchedKind) => this.cache.list(kind, {}).map((o) => o.metadata.name)
       this.cache.applyChanges(maxChanges, (change) => {
-        for (const key of keysToReconcile(change.object.kind, change, this.lastMetadataByQueueKey))
+        for (const key of keysToReconcile(change.object.kind, change, this.lastMetadataByQueueKey, namesIn))
           this.workQueue.add(key, this.environment.nowMs())
       })
     }
@@ -97,6 +102,11 @@ export class SimulatedOperator {
     if (key === null) return
     this.reconcileCount++
     try {
+      const { kind, name } = parseQueueKey(key)
+      if (kind === 'TrackerBackup') {
+        const delayMs = await reconcileBackup(this.context, 'n', name)
+        return this.workQueue.markSucceeded(key, delayMs && this.environment.nowMs() + delayMs)
+      }
       const result = await reconcileCluster(this.context, 'n', 't')
       for (const error of [result?.stepError, result?.statusError]) {
         if (error instanceof SimulatedOperatorCrash) throw error
@@ -169,7 +179,9 @@ function faultInjectingKubernetesApi(s: SimEnvironment, cache: OperatorWatchCach
         apiServer.delete('Pod', namespace, pod, { uid })
       }),
     readCreationError: async ({ spec }) => podCreationErrorOf((spec?.template as KubeObject)?.spec ?? {}),
-    recordEvent: () => Promise.resolve(),
+    async recordEvent({ type, reason, message }) {
+      if (type === 'Warning') s.warnings.push(`${reason}: ${message}`)
+    },
   }
 }
 
@@ -232,7 +244,10 @@ function faultInjectingControlApi(s: SimEnvironment): ReplicaControlApi {
         : response
     }
   return {
-    status: async (at) => raftGroup.statusReportOf(reached(at), s.nowMs()),
+    async status(at) {
+      if (at.podName === faultInjection.slowPodName) throw new Error('no response in time')
+      return raftGroup.statusReportOf(reached(at), s.nowMs())
+    },
     fetchSidecarError: () => Promise.resolve(''),
 
     listShards: () => Promise.reject(new Error('the simulator has one shard')),

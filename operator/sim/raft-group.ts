@@ -49,6 +49,9 @@ const ELECTION_DURATION_MS = 1500
 /** Startup time during which a new process does not respond. */
 const PROCESS_STARTUP_MS = 1000
 
+/** Until its code is compiled, a new process needs twice the CPU time. */
+const SLOW_START_MS = 25_000
+
 export class RaftGroup {
   readonly disksByClaimUid = new Map<string, RaftStateOnDisk>()
   readonly processesByPodUid = new Map<string, ReplicaProcess>()
@@ -67,6 +70,8 @@ export class RaftGroup {
   invariantViolation: string | null = null
   /** Number of clusters bootstrapped so far. More than one violates an invariant. */
   clusterBootstrapCount = 0
+  /** The clients' load, in multiples of what one replica can serve. */
+  load = 0
   private readonly lastContactAtMsByMember = new Map<string, number>()
   private readonly lastCaughtUpAtMsByMember = new Map<string, number>()
   private leaderlessSinceMs: number | null = null
@@ -453,6 +458,7 @@ export class RaftGroup {
       networkKeyIds: p.networkKeys.keyIds,
       clusterID: disk?.clusterID ?? '',
       memberID: disk?.memberID ?? '0',
+      leaderID: (joined && this.leaderId) || '0',
       isLeader,
       term: disk?.term ?? 0,
       commitIndex: Math.min(this.lastAcknowledgedIndex, disk?.lastLogIndex ?? 0),
@@ -463,6 +469,7 @@ export class RaftGroup {
         joined && !removed ? this.members.map((m) => this.reportedStateOfMember(m, isLeader, nowMs)) : [],
       certificate: null,
       announcesPerSecond: 0,
+      ...(isReady && this.load > 0 && { utilization: this.utilizationOf(p, nowMs) }),
       announceCount: 0,
       privateIpAnnounceCount: 0,
       torrentCount: 0,
@@ -474,6 +481,12 @@ export class RaftGroup {
       }),
       isDiskFull: false,
     }
+  }
+
+  private utilizationOf({ startedAtMs }: ReplicaProcess, nowMs: number) {
+    const serving = [...this.processesByPodUid.values()].filter((p) => this.isProcessReady(p, nowMs))
+    const share = (this.load / serving.length) * (nowMs - startedAtMs < SLOW_START_MS ? 2 : 1)
+    return { serving: Math.min(1, share), commits: 0, droppedShare: 0, webSockets: 0 }
   }
 
   private reportedStateOfMember(m: SimulatedRaftMember, isLeader: boolean, nowMs: number): RaftMember {

@@ -2,6 +2,7 @@
 
 import { Flag, integerArgumentParser } from '@skep/runtime/command.ts'
 import { type Outcome, runSimulator, simulatorCommand } from '@skep/testing/sim/simulator.ts'
+import { simulatePlannedWork } from './planned.ts'
 import {
   LIFECYCLE_DURATION_SECONDS,
   LIFECYCLE_SPEC_CHANGES,
@@ -54,18 +55,20 @@ function outcomeOf(outcome: SimulationOutcome): Outcome {
   }
 }
 
-await runSimulator<{ faultSeconds: number; crashes?: true; torrents?: true }>({
+await runSimulator<{ faultSeconds: number; crashes?: true; planned?: true; torrents?: true }>({
   command: simulatorCommand('operator', 'Run the operator against a simulated Kubernetes with faults.')
     .option('--fault-seconds <n>', 'Simulated duration of the faults.', integerArgumentParser(1), 180)
     .option('--crashes', 'Run a scripted lifecycle, and crash the operator at one of its writes.')
+    .option('--planned', 'Change the spec without faults, and fail on any alarm.')
     .addOption(
       new Flag(
         '--torrents',
         'Simulate a Torrent on nodes that die, join and fill up, instead of a TrackerCluster.',
-      ).conflicts('crashes'),
+      ).conflicts(['crashes', 'planned']),
     ),
-  async run({ seed, faultSeconds, crashes, torrents }, trace) {
+  async run({ seed, faultSeconds, crashes, planned, torrents }, trace) {
     if (torrents) return { violation: await simulateTorrent(seed, trace) }
+    if (planned) return outcomeOf(await simulatePlannedWork(seed, trace))
     const options = crashes ? await lifecycleWithCrash(seed) : { seed, faultPhaseSeconds: faultSeconds }
     return outcomeOf(await runSimulation({ ...options, ...(trace && { onTraceLine: trace }) }))
   },

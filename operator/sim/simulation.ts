@@ -40,6 +40,8 @@ export type SimOptions = {
   readonly disableRandomFaults?: boolean
   /** Called before each tick of the fault phase, to inject scripted faults. */
   readonly onFaultPhaseTick?: (simulation: Simulation, seconds: number) => void
+  /** Ends the fault phase early. */
+  readonly isFaultPhaseOver?: () => boolean
   /** Receives the trace output, line by line. */
   readonly onTraceLine?: (line: string) => void
 }
@@ -98,7 +100,7 @@ export class Simulation {
   readonly invariants: InvariantChecker
   readonly faultInjection: FaultInjectionState
   readonly specEditor: SimulatedSpecEditor
-  private readonly environment: SimEnvironment
+  readonly environment: SimEnvironment
   private operator: SimulatedOperator
   /** A previous operator that has lost its Lease but is still running. */
   private deposedOperator: { operator: SimulatedOperator; untilMs: number } | null = null
@@ -136,6 +138,7 @@ export class Simulation {
       faultInjection: this.faultInjection,
       invariants: this.invariants,
       random: this.random.fork(),
+      warnings: [],
       nowMs: () => this.nowMs,
       writeTraceLine: (line) => this.writeTraceLine(line),
     }
@@ -182,12 +185,13 @@ export class Simulation {
 
   async run(): Promise<SimulationOutcome> {
     const faultMs = (this.options.faultPhaseSeconds ?? 180) * 1000
-    const faultsEndMs = START_MS + faultMs
     let convergedMs: number | null = null
-    while (this.nowMs < faultsEndMs && this.invariants.firstViolation === null) {
+    while (this.nowMs < START_MS + faultMs && this.invariants.firstViolation === null) {
+      if (this.options.isFaultPhaseOver?.()) break
       this.injectFaults()
       await this.tick(0.3)
     }
+    const faultsEndMs = this.nowMs
     this.stopFaults()
     while (this.nowMs < faultsEndMs + CONVERGENCE_TIMEOUT_MS && this.invariants.firstViolation === null) {
       this.annotateRecoverIfQuorumLost()
@@ -239,7 +243,8 @@ export class Simulation {
     ) {
       const before = this.invariants.operatorWriteCount
       await this.tick(0)
-      quiet = this.invariants.operatorWriteCount === before ? quiet + 1 : 0
+      const isWarmingUp = this.operator.lastPlan?.status.members?.some((m) => m.plannedSince)
+      quiet = this.invariants.operatorWriteCount === before && !isWarmingUp ? quiet + 1 : 0
     }
     const [writes, passes] = [this.invariants.operatorWriteCount, this.operator.reconcileCount]
     const until = this.nowMs + IDLE_CHECK_DURATION_MS
@@ -383,7 +388,7 @@ export class Simulation {
     this.writeTraceLine(`REFUSE ${this.faultInjection.refusedWrite}`)
   }
 
-  private updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
+  updateSpec(spec: TrackerClusterSpec, annotations: Record<string, string>): void {
     const existing = this.apiServer.get('TrackerCluster', 'n', 't')
     if (existing === null) return
     this.apiServer.updateObject(existing, {

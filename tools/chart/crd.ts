@@ -72,6 +72,12 @@ const RESOURCE_KINDS: readonly {
       printerColumn('Cluster', 'string', '.spec.clusterName', 'The TrackerCluster'),
       printerColumn('Schedule', 'string', '.spec.schedule', 'Cron schedule in UTC'),
       printerColumn('Last success', 'date', '.status.lastSuccess', 'Time of the last successful backup'),
+      printerColumn(
+        'Credentials',
+        'string',
+        conditionJsonPath('HasCredentials'),
+        'Whether it keeps passkeys and tokens valid',
+      ),
       printerColumn('File', 'string', '.status.lastFile', 'File of the last successful backup'),
       AGE_COLUMN,
     ],

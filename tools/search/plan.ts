@@ -23,6 +23,7 @@ export const FIXED_SEED_COUNTS: Readonly<Record<string, number>> = {
   dht: 3,
   operator: 12,
   'operator --crashes': 6,
+  'operator --planned': 2,
   'operator --torrents': 4,
   'fuzz --mode parsers --cases 2000': 1,
   'fuzz --mode parsers': 0,

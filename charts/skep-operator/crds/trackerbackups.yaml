@@ -34,6 +34,10 @@ spec:
           type: date
           jsonPath: .status.lastSuccess
           description: Time of the last successful backup
+        - name: Credentials
+          type: string
+          jsonPath: .status.conditions[?(@.type=="HasCredentials")].status
+          description: Whether it keeps passkeys and tokens valid
         - name: File
           type: string
           jsonPath: .status.lastFile
@@ -91,10 +95,10 @@ spec:
                   format: int32
                   default: 7
                 withCredentials:
-                  description: Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict
-                    access to the backups if you enable this. Defaults to false.
+                  description: Include the secrets that keep passkeys, client keys and tokens valid after a restore, and
+                    restrict access to the backups. Required if the cluster uses passkeys, and otherwise false
+                    by default.
                   type: boolean
-                  default: false
                 storage:
                   description: Volume that stores the backup files, unless s3 is set.
                   type: object

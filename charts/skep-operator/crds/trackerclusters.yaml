@@ -115,7 +115,8 @@ spec:
                   format: int32
                 hotTorrentRate:
                   description: "With two or more shards: announces per second for one torrent at which its shard gets a read
-                    replica. Defaults to 20000."
+                    replica. It is 20000 until it is first set. Below cluster version 11, a change needs a
+                    restart."
                   type: integer
                   minimum: 1
                   maximum: 10000000
@@ -891,10 +892,10 @@ spec:
                       format: int32
                       default: 7
                     withCredentials:
-                      description: Include the secrets that keep passkeys, client keys and tokens valid after a restore. Restrict
-                        access to the backups if you enable this. Defaults to false.
+                      description: Include the secrets that keep passkeys, client keys and tokens valid after a restore, and
+                        restrict access to the backups. Required if the cluster uses passkeys, and otherwise
+                        false by default.
                       type: boolean
-                      default: false
                     storage:
                       description: Volume that stores the backup files, unless s3 is set.
                       type: object
@@ -1194,6 +1195,9 @@ spec:
                 version:
                   description: Oldest version among the running replicas.
                   type: string
+                usesPasskeys:
+                  description: True if the setting passkeys is optional or required.
+                  type: boolean
                 announceURLs:
                   description: Announce URLs for clients outside Kubernetes. They follow from the option public-url if it is
                     set, and otherwise from the addresses of the load balancers or of the replicas' nodes.
@@ -1248,6 +1252,9 @@ spec:
                       unreachableSince:
                         description: Time since which neither the operator nor the leader has heard from the member, in RFC 3339
                           format.
+                        type: string
+                      plannedSince:
+                        description: Time since which the operator has been starting, restarting or stopping the replica (RFC 3339).
                         type: string
                       skipped:
                         description: True if the replica is optional and has failed, so updates skip it.
@@ -1471,4 +1478,9 @@ spec:
               fieldPath: .spec.restoreFrom
             - rule: "!has(self.spec.backup) || self.metadata.name.size() <= 45"
               message: "spec.backup requires a name of at most 45 characters: create a TrackerBackup instead"
+              fieldPath: .spec.backup
+            - rule: "!has(self.spec.backup) || !has(self.spec.passkeys) || self.spec.passkeys == 'off' ||
+                has(self.spec.backup.withCredentials)"
+              message: "spec.passkeys requires spec.backup.withCredentials: true puts their secrets in the backups, and with
+                false a restore invalidates every passkey"
               fieldPath: .spec.backup

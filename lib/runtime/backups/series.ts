@@ -47,6 +47,11 @@ export function nextBackupName(earlier: readonly string[], series: string, began
   return `${series}-${time.toISOString().replaceAll(/[-:]|\.\d+/g, '')}.skep`
 }
 
+/** Returns the backup of `owner` that is named after this time, whichever cluster it is of. */
+export function findBackupAt(names: readonly string[], owner: string, timeMs: number): string | undefined {
+  return names.find((name) => name.endsWith(nextBackupName([], `/${owner}`, timeMs)))
+}
+
 /**
  * Returns the backups to delete once a new one is complete, so that `keep` remain with it. `earlier` must be
  * listed before the new one begins. Otherwise a slow backup could replace a more recent one.

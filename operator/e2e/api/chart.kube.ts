@@ -419,6 +419,9 @@ describe('Helm chart', () => {
     assert.ok(!all.some(({ kind }) => kind === 'TrackerBackup'))
     for (const wrong of [{ keep: 0 }, { enabled: true }, { s3: { ...s3, serverSideEncryption: 'on' } }])
       await assert.rejects(render({ ...backup, ...wrong }), /backup/)
+    const site = toSetFlags({ 'cluster.passkeys': 'required', 'cluster.backup.schedule': '@midnight' })
+    await assert.rejects(renderManifests(...site), /requires cluster.backup.withCredentials/)
+    await renderManifests(...site, '--set', 'cluster.backup.withCredentials=false')
   })
 
   test('agents in a DaemonSet have a host directory, no API token and a control port for the operator only', async () => {
@@ -746,8 +749,10 @@ describe('Helm chart', () => {
       /http:\/\/skep-http.ns:8168\/announce/,
     )
     assert.match(await notes(), /each URL in its own tier/)
-    assert.match(await notes(...toSetFlags({ 'cluster.passkeys': 'required' })), /Clients need a passkey/)
-    assert.doesNotMatch(await notes(...toSetFlags({ 'cluster.passkeys': false })), /Clients need a passkey/)
+    const site = await notes(...toSetFlags({ 'cluster.passkeys': 'required' }))
+    assert.match(site, /Create a PASSKEY/)
+    assert.doesNotMatch(site, /(?<!PASSKEY)\/announce|announceURLs/)
+    assert.doesNotMatch(await notes(...toSetFlags({ 'cluster.passkeys': false })), /PASSKEY/)
     const own = await notes(
       ...toSetFlags({ 'cluster.services.perReplica.enabled': true, 'cluster.replicas': 2 }),
     )

@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { join } from 'node:path'
 import { after, before, describe, test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { CHART_DIR, ROOT } from '../../../tools/chart/generate.ts'
 import { renderChart } from '../../../tools/chart/manifests.ts'
 import { type ApiServer, startApiServer } from './api-server.ts'
@@ -38,6 +39,35 @@ describe('a real API server', async () => {
     await server.installCrds('-k', join(ROOT, 'manifests/crd'))
   })
   after(() => server?.stop())
+
+  test('passkeys require a choice of credentials, unless release 0.9.0 has stored its default', async () => {
+    const apply = (name: string, replicas: number) =>
+      describeResult(
+        server.request(
+          'PATCH',
+          `/apis/skep.dev/v1alpha1/namespaces/default/trackerclusters/${name}?fieldManager=test`,
+          `apiVersion: skep.dev/v1alpha1\nkind: TrackerCluster\nmetadata: {name: ${name}}\nspec: {replicas: ${replicas}, passkeys: required, backup: {schedule: '@midnight'}}`,
+          'application/apply-patch+yaml',
+        ),
+      )
+    const path =
+      '/spec/versions/0/schema/openAPIV3Schema/properties/spec/properties/backup/properties/withCredentials/default'
+    const changeDefault = (op: string) =>
+      server.request(
+        'PATCH',
+        '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/trackerclusters.skep.dev',
+        JSON.stringify([{ op, path, value: false }]),
+        'application/json-patch+json',
+      )
+    await changeDefault('add')
+    await until('the default applies', 30_000, async () => (await apply('old-site', 3)) === 'taken')
+    await changeDefault('remove')
+    let count = 0
+    await until('it is gone', 30_000, async () =>
+      /requires .*withCredentials/.test(await apply(`site${count++}`, 3)),
+    )
+    assert.equal(await apply('old-site', 5), 'taken')
+  })
 
   test('accepts valid specs, and rejects invalid ones with a message that names the field', async () => {
     const { request } = server

@@ -1,5 +1,5 @@
 // Runs the example of docs/performance/k6.md: k6 saturates replicas that have a CPU limit, and the autoscaler
-// has its default thresholds. The rate is adapted to the machine. Prints a timeline.
+// has its default thresholds. Prints a timeline.
 
 import assert from 'node:assert/strict'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -14,8 +14,6 @@ const GUIDE = 'docs/performance/k6.md'
 const ROW_SECONDS = 10
 /** The number of rows at the end of the load in which no announce may fail. */
 const SETTLED_ROWS = 3
-/** The load as a multiple of what three replicas serve. No fixed rate suits both fast and slow machines. */
-const OVERLOAD_FACTOR = 1.4
 
 type Row = Awaited<ReturnType<typeof observe>>
 
@@ -51,40 +49,25 @@ function readK6Results(csvPath: string): (row: Pick<Row, 'atSeconds'>) => { serv
   }
 }
 
-/** Runs the guide's k6 command with other flags, and writes its samples to `csvPath`. */
-async function runK6(release: Release, csvPath: string, flags: string): Promise<void> {
-  writeFileSync(csvPath, '')
+/** Runs the guide's k6 command, and writes its samples to `csvPath`. */
+async function runK6(release: Release, csvPath: string): Promise<void> {
   const k6 = documentedCommand(GUIDE, 'K6_INSECURE_SKIP_TLS_VERIFY=').replace(
     'ADDRESS',
     await release.field('service/skep-http', '.spec.clusterIP'),
   )
   // An overload fails k6's thresholds.
-  const command = `K6_OUT=csv=${csvPath} ${k6} ${flags} --get --report ${csvPath}.d || [ $? = 99 ]`
-  await runShell(release.context, command, 520)
-}
-
-/** Returns the most announces per second that the replicas serve within a row of a minute's overload. */
-async function measureCapacity(release: Release, csvPath: string): Promise<number> {
-  const startSeconds = Date.now() / 1000
-  await runK6(release, csvPath, '--rate 300 --duration 1m')
-  const resultsOf = readK6Results(csvPath)
-  let served = 0
-  for (let atSeconds = startSeconds; atSeconds < Date.now() / 1000; atSeconds += ROW_SECONDS)
-    served = Math.max(served, resultsOf({ atSeconds }).served)
-  return served / ROW_SECONDS
+  await runShell(release.context, `K6_OUT=csv=${csvPath} ${k6} --report ${csvPath}.d || [ $? = 99 ]`, 520)
 }
 
 async function scaleWithLoad(release: Release): Promise<void> {
   const { context } = release
   const csvPath = join(context.target.lab!.state, 'k6.csv')
-  const rate = Math.round(OVERLOAD_FACTOR * (await measureCapacity(release, csvPath)))
-  context.print(`the load is ${rate} announces per second`)
-  await waitFor('the cluster recovers from the measurement', 120, () => release.unhealthyReason(3))
+  writeFileSync(csvPath, '')
   await runShell(context, documentedCommand(GUIDE, 'helm -n skep upgrade'))
   await waitFor('the limits are in place', 300, () => release.unhealthyReason(3))
   const rows = [await observe(release)]
   let isLoaded = true
-  const load = runK6(release, csvPath, `--rate ${rate}`)
+  const load = runK6(release, csvPath)
   void load.catch(() => {}).then(() => (isLoaded = false))
   try {
     await waitFor('the load ends and the cluster shrinks', 1200, async () => {

@@ -75,6 +75,8 @@ export type Scenario = {
   readonly needsTestCluster?: true
   /** True if the scenario installs its own cluster, and so runs before the shared one is created. */
   readonly installsOwnCluster?: true
+  /** True if the scenario has no fault. Outside the default tier, it then fails on any alarm (gitops.ts). */
+  readonly isPlanned?: true
   /** Timeout in minutes. */
   readonly minutes: number
   run(context: ScenarioContext): Promise<void>

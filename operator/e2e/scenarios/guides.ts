@@ -21,7 +21,7 @@ import { deleteNamespaces, Release } from './helm.ts'
 import { runInBrowser } from './web-ui.ts'
 
 /** Replaces the namespace `skep` of the guides. */
-const NAMESPACE = 'skep-guides'
+export const NAMESPACE = 'skep-guides'
 /** The nodes have this repository only under the digest, so a pod with any other tag cannot start. */
 const IMAGE = {
   repository: 'localhost/pinned',
@@ -52,6 +52,16 @@ export function runShell({ target }: ScenarioContext, command: string, seconds =
   return runOrThrow(command, runProgram([...inside, 'sh', '-c', command], options))
 }
 
+/** Gives this tree's image another name on all nodes. */
+export async function tagImage(context: ScenarioContext, name: string): Promise<void> {
+  const { lab, images } = context.target
+  for (const node of lab!.nodes)
+    await runShell(
+      context,
+      `ctr -a ${lab!.state}/${node}/containerd.sock -n k8s.io images tag --force ${images.repository}:${images.tag} ${name}`,
+    )
+}
+
 export function scenarioAfterInstall(
   name: string,
   what: string,
@@ -66,13 +76,7 @@ export function scenarioAfterInstall(
     needsTestCluster: true,
     minutes: 12,
     async run(context) {
-      const { lab, images } = context.target
-      const names = `${images.repository}:${images.tag} ${IMAGE.repository}@${IMAGE.tag.split('@')[1]}`
-      for (const node of lab!.nodes)
-        await runShell(
-          context,
-          `ctr -a ${lab!.state}/${node}/containerd.sock -n k8s.io images tag --force ${names}`,
-        )
+      await tagImage(context, `${IMAGE.repository}@${IMAGE.tag.split('@')[1]}`)
       const install = documentedCommand('docs/kubernetes/install.md', 'helm install skep ')
       const nodePorts = documentedCommand(
         'docs/kubernetes/networking.md',
@@ -311,8 +315,8 @@ export const samplesScenario = scenarioAfterInstall(
 
 export const restoreScenario = scenarioAfterInstall(
   'restore',
-  'a release with two shards is restored under its name, and keeps its Services and Secrets',
-  'cluster.replicas=1,cluster.shards=2,operator.replicas=1',
+  'a private site with two shards is restored under its name, only from a backup with its passkeys',
+  'cluster.passkeys=required,cluster.replicas=1,cluster.shards=2,operator.replicas=1',
   async (release) => {
     const { context } = release
     const page = 'docs/kubernetes/manage.md'
@@ -334,23 +338,61 @@ export const restoreScenario = scenarioAfterInstall(
       ])
     await waitForShards()
     await ctl('token add saved --role reader')
-    const backup = {
-      apiVersion: 'skep.dev/v1alpha1',
-      kind: 'TrackerBackup',
-      metadata: { name: 'nightly' },
-      spec: { clusterName: 'skep', withCredentials: true },
+    const passkey = /\/(\w+)\/announce/.exec(await ctl('passkeys add alice'))![1]
+    const expectCondition = (object: string, type: string, reason: string) =>
+      waitFor(`${object} is ${reason}`, 120, async () => {
+        const found = await release.field(
+          object,
+          `.status.conditions[?(@.type=="${type}")]['reason','message']`,
+        )
+        if (!found.startsWith(`${reason} `)) return found
+        context.print(`  ${object} ${type}: ${found}`)
+      })
+    const backUp = async (withCredentials: boolean | undefined, reason: string) => {
+      const spec = { clusterName: 'skep', withCredentials }
+      const backup = {
+        apiVersion: 'skep.dev/v1alpha1',
+        kind: 'TrackerBackup',
+        metadata: { name: 'nightly' },
+        spec,
+      }
+      await release.kubectl(['delete', 'trackerbackup/nightly', '--ignore-not-found', '--cascade=foreground'])
+      await release.kubectl(['apply', '-f', '-'], JSON.stringify(backup))
+      await expectCondition('trackerbackup/nightly', 'Ready', reason)
     }
-    await release.kubectl(['apply', '-f', '-'], JSON.stringify(backup))
-    await waitFor('the backup succeeds', 120, async () =>
-      (await release.field('trackerbackup/nightly', '.status.lastFile')) === '' ? 'no file' : undefined,
+    const [, commands] = /### Restore under the same name.*?```sh\n([^`]*)/s.exec(readText(page))!
+    const restore = () => runShell(context, commands!.replaceAll('-n skep ', `-n ${NAMESPACE} `))
+    await assert.rejects(release.upgrade('cluster.backup.schedule=@midnight'), /requires .*withCredentials/)
+    await backUp(undefined, 'CredentialsUndecided')
+    await backUp(false, 'SavedWithoutPasskeys')
+    await assert.rejects(restore(), /not met|timed out/)
+    const trial = { replicas: 1, restoreFrom: { backup: 'nightly' } }
+    await release.kubectl(
+      ['apply', '-f', '-'],
+      JSON.stringify({
+        apiVersion: 'skep.dev/v1alpha1',
+        kind: 'TrackerCluster',
+        metadata: { name: 'trial' },
+        spec: trial,
+      }),
     )
+    await expectCondition('tc/trial', 'RestoreComplete', 'RestoreIncomplete')
+    assert.match(await release.kubectl(['events', '--for=tc/trial', '--types=Warning']), /all passkeys/)
+    await release.kubectl(['delete', 'tc/trial'])
+    await backUp(true, 'Saved')
     await ctl('token add later --role reader')
     const before = await keptObjects()
 
-    const [, commands] = /### Restore under the same name.*?```sh\n([^`]*)/s.exec(readText(page))!
-    await runShell(context, `set -e\n${commands!.replaceAll('-n skep ', `-n ${NAMESPACE} `)}`)
+    await restore()
 
     await waitForShards()
+    await expectCondition('tc/skep', 'RestoreComplete', 'Restored')
+    const address = await release.field('service/skep-http', '.spec.clusterIP')
+    const query = `info_hash=${'h'.repeat(20)}&peer_id=${'p'.repeat(20)}&port=1&left=0&uploaded=0&downloaded=0`
+    assert.match(
+      await runShell(context, `curl -s 'http://${address}:8168/${passkey}/announce?${query}'`),
+      /interval.*peers/s,
+    )
     const tokens = await ctl('token list')
     assert.match(tokens, /saved/)
     assert.doesNotMatch(tokens, /later/)
@@ -362,46 +404,53 @@ export const restoreScenario = scenarioAfterInstall(
   },
 )
 
-export const readReplicasScenario = scenarioAfterInstall(
-  'hot',
-  'a hot torrent adds a read replica, which serves announces and leaves after the load',
-  'cluster.replicas=1,operator.replicas=1',
-  async (release) => {
-    const { context } = release
-    const page = 'docs/kubernetes/sharding.md'
-    const load = documentedCommand(page, 'kubectl -n skep exec')
-    await runShell(context, documentedCommand(page, 'helm -n skep upgrade'))
-    await runShell(context, load)
-    let shard = ''
-    await waitFor('a read replica is ready', 120, async () => {
-      shard = await release.kubectl([
-        'get',
-        'tc',
-        '-o',
-        'jsonpath={.items[?(@.status.readReplicas==1)].metadata.name}',
-      ])
-      return shard === '' ? 'no shard asks for one' : unhealthyReason(context, 2, shard, NAMESPACE)
-    })
-    context.print((await runShell(context, documentedCommand(page, 'kubectl -n skep get tc'))).trimEnd())
-    const pod = `${shard}-1`
-    const { members } = await getClusterStatus(context, shard, NAMESPACE)
-    assert.equal(members!.find(({ name }) => name === pod)?.role, 'Learner')
-    // Each run has new source ports, which the Service assigns to pods at random.
-    await waitFor(`${pod} serves announces`, 60, async () => {
-      await runShell(context, load.replace(/--seconds \d+/, '--seconds 2'))
-      return (await announceCountOf(release.context, NAMESPACE, pod)) > 0 ? undefined : 'it has served none'
-    })
-    context.print(
-      `  the learner ${pod} has served ${await announceCountOf(release.context, NAMESPACE, pod)} announces`,
-    )
-    const timeout = `--timeout=${scaledTimeout(420)}s`
-    await runOrThrow(
-      'kubectl wait',
-      context.target.kubectl(['-n', NAMESPACE, 'wait', '--for=delete', `pod/${pod}`, timeout], {
-        timeoutMs: scaledTimeout(430_000),
-      }),
-    )
-    await waitFor('the shard has one member', 60, () => unhealthyReason(context, 1, shard, NAMESPACE))
-    context.print(`  ${pod} has left`)
-  },
-)
+export const readReplicasScenario: Scenario = {
+  isPlanned: true,
+  ...scenarioAfterInstall(
+    'hot',
+    'a hot torrent adds a read replica, which serves announces and leaves after the load',
+    'cluster.replicas=1,operator.replicas=1',
+    async (release) => {
+      const { context } = release
+      const page = 'docs/kubernetes/sharding.md'
+      const load = documentedCommand(page, 'kubectl -n skep exec')
+      const uid = await release.field('pod/skep-0', '.metadata.uid')
+      await runShell(context, documentedCommand(page, 'helm -n skep upgrade'))
+      assert.equal(await release.field('pod/skep-0', '.metadata.uid'), uid, 'the change restarts no replica')
+      // A rollout with shards must raise no alarm either.
+      await release.upgrade('cluster.pod.labels.team=a', ['--wait'])
+      context.print((await runShell(context, load)).trimEnd())
+      let shard = ''
+      await waitFor('a read replica is ready', 120, async () => {
+        shard = await release.kubectl([
+          'get',
+          'tc',
+          '-o',
+          'jsonpath={.items[?(@.status.readReplicas==1)].metadata.name}',
+        ])
+        return shard === '' ? 'no shard asks for one' : unhealthyReason(context, 2, shard, NAMESPACE)
+      })
+      context.print((await runShell(context, documentedCommand(page, 'kubectl -n skep get tc'))).trimEnd())
+      const pod = `${shard}-1`
+      const { members } = await getClusterStatus(context, shard, NAMESPACE)
+      assert.equal(members!.find(({ name }) => name === pod)?.role, 'Learner')
+      // Each run has new source ports, which the Service assigns to pods at random.
+      await waitFor(`${pod} serves announces`, 60, async () => {
+        await runShell(context, load.replace(/--seconds \d+/, '--seconds 2'))
+        return (await announceCountOf(release.context, NAMESPACE, pod)) > 0 ? undefined : 'it has served none'
+      })
+      context.print(
+        `  the learner ${pod} has served ${await announceCountOf(release.context, NAMESPACE, pod)} announces`,
+      )
+      const timeout = `--timeout=${scaledTimeout(420)}s`
+      await runOrThrow(
+        'kubectl wait',
+        context.target.kubectl(['-n', NAMESPACE, 'wait', '--for=delete', `pod/${pod}`, timeout], {
+          timeoutMs: scaledTimeout(430_000),
+        }),
+      )
+      await waitFor('the shard has one member', 60, () => unhealthyReason(context, 1, shard, NAMESPACE))
+      context.print(`  ${pod} has left`)
+    },
+  ),
+}

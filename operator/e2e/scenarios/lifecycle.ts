@@ -132,6 +132,7 @@ export async function scaleTo(context: ScenarioContext, from: number, to: number
 export const scaleScenario: Scenario = {
   name: 'scale',
   what: 'kubectl scale: 3 -> 1 -> 3 while users announce',
+  isPlanned: true,
   inDefaultTier: true,
   minutes: 8,
   async run(context) {

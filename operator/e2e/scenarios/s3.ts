@@ -92,7 +92,9 @@ async function backUpAfterFailures(release: Release): Promise<void> {
         `/api/v1/namespaces/${NAMESPACE}/pods/${operator!.metadata.name}:8080/proxy/metrics`,
       )
       const sample = /^skep_backup_ready.*/m.exec(metrics)?.[0] ?? 'no sample'
-      return sample.endsWith(`"${reason}"} ${Number(reason === 'Saved')}`) ? undefined : sample
+      return sample.endsWith(`"${reason}"} ${Number(['Saved', 'Waiting'].includes(reason))}`)
+        ? undefined
+        : sample
     })
     const text = await release.field('trackerbackup/yearly', '.status.conditions[0].message')
     print(`  ${reason}: ${text}`)

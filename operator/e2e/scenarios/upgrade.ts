@@ -107,6 +107,7 @@ export function rollOutImage(context: ScenarioContext, tag: string, what: string
 export const rolloutScenario: Scenario = {
   name: 'rollout',
   what: 'a rollout to another image tag and back replaces the followers first and the leader last',
+  isPlanned: true,
   inDefaultTier: false,
   minutes: 6,
   async run(context) {

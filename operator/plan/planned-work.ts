@@ -1,0 +1,107 @@
+// Tells the operator's own work from faults. A replica that the operator starts, restarts or stops has
+// `plannedSince` in the status, until it has warmed up, fails or misses its deadline. Until then, its absence
+// raises no alarm, and the load does not count as demand.
+
+import { replicaPodName } from '../api/names.ts'
+import type { ObservedCluster, ObservedPod } from '../api/observed.ts'
+import type { ReconcileStep } from '../api/steps.ts'
+import type { Condition, TrackerClusterStatus } from '../api/types.ts'
+import { parseTimestampMs } from '../api/units.ts'
+import { type PlannerView, POD_RESTART_DEADLINE_MS } from './view.ts'
+
+/** Time that a pod with a node gets to attach its volume and pull its image. */
+const POD_SETUP_DEADLINE_MS = 300_000
+/** A new process is slow for this long after it has become ready. */
+const WARM_UP_MS = 30_000
+
+/** Returns, by ordinal, when the planned work on a replica began, in milliseconds since the epoch. */
+export function findPlannedSinceTimes(
+  { trackerCluster, statefulSet, pods, podCreationError }: ObservedCluster,
+  gracePeriodSeconds: number,
+  nowMs: number,
+): Map<number, number> {
+  const { metadata, spec, status } = trackerCluster
+  const size = statefulSet?.replicas ?? 0
+  const keptSize = spec.hibernated ? 0 : (statefulSet?.replicasWhenNotHibernated ?? Number.POSITIVE_INFINITY)
+  const planned = new Map<number, number>()
+  for (let i = 0; i < Math.max(size, ...pods.map(({ ordinal }) => ordinal + 1)); i++) {
+    const pod = pods.find(({ ordinal }) => ordinal === i)
+    const before = status?.members?.find(({ name }) => name === replicaPodName(metadata.name, i))
+    const isLeaving = i >= Math.max(size, keptSize)
+    // The status does not list a replica that the operator has just added.
+    const begins = before === undefined || (isLeaving && before.unreachableSince === undefined)
+    if (before?.plannedSince === undefined && !begins) continue
+    if (pod === undefined && podCreationError !== '') continue
+    const sinceMs = parseTimestampMs(before?.plannedSince) || nowMs
+    const deadlineMs =
+      pod === undefined || pod.isTerminating
+        ? sinceMs + gracePeriodSeconds * 1000 + POD_RESTART_DEADLINE_MS
+        : startDeadlineMsOf(pod)
+    if (isLeaving || nowMs < deadlineMs) planned.set(i, sinceMs)
+  }
+  return planned
+}
+
+/** Returns when the start of a pod stops being planned work. It is 0 for a pod that has failed. */
+function startDeadlineMsOf(pod: ObservedPod): number {
+  // The scheduler also rejects a pod while its volume is being provisioned.
+  if (pod.lastExitCode !== null || !['', 'Unschedulable'].includes(pod.waitingReason)) return 0
+  if (pod.isReady) return (pod.readinessChangedAtMs ?? 0) + WARM_UP_MS
+  // The pod has been ready before.
+  if (pod.readinessChangedAtMs! > pod.startedAtMs! + 2000) return 0
+  if (pod.phase === 'Pending' && pod.nodeName !== '') return pod.createdAtMs + POD_SETUP_DEADLINE_MS
+  return (pod.startedAtMs ?? pod.createdAtMs) + POD_RESTART_DEADLINE_MS
+}
+
+/** Adds the replicas that `step` stops, unless they have already failed. */
+export function withPlannedStep(v: PlannerView, step: ReconcileStep | undefined): PlannerView {
+  const stops = ({ name, ordinal }: ObservedPod): boolean =>
+    step?.kind === 'set-size'
+      ? ordinal >= step.toReplicas && step.cause === 'hibernate'
+      : step?.kind === 'delete-pod' && step.podName === name && !step.force
+  const stopped = v.observed.pods.filter(
+    (p) => stops(p) && (p.isReady || (p.phase === 'Pending' && v.plannedSinceMs.has(p.ordinal))),
+  )
+  const added = stopped.map(({ ordinal }) => [ordinal, v.nowMs] as const)
+  return { ...v, plannedSinceMs: new Map([...v.plannedSinceMs, ...added]) }
+}
+
+/** True if the cluster may be unable to serve, because its only voter restarts or it is resuming. */
+export function isOutagePlanned({
+  status,
+  observed,
+  plannedSinceMs,
+  unreachableSinceMs,
+}: PlannerView): boolean {
+  const wasStopped = isStopped(status) || readinessOf(status)?.reason === 'Forming'
+  if (plannedSinceMs.size === 0) return wasStopped && observed.statefulSet?.replicas === 0
+  return (wasStopped || status.voters === 1) && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
+}
+
+function isStopped(status: TrackerClusterStatus): boolean {
+  return ['Hibernating', 'Hibernated', 'Restarting'].includes(readinessOf(status)?.reason ?? '')
+}
+
+/** Returns the Ready condition, or the Hibernated condition that replaces it. */
+export function readinessOf({ conditions }: TrackerClusterStatus): Condition | undefined {
+  return conditions?.find(({ type }) => type === 'Ready' || type === 'Hibernated')
+}
+
+/** True if planned work explains each voter that does not serve. */
+export function isRiskPlanned(v: PlannerView): boolean {
+  return (
+    v.plannedSinceMs.size > 0 &&
+    v.raftMembers.every(
+      (m) =>
+        !m.isVoter ||
+        v.plannedSinceMs.has(m.podOrdinal!) ||
+        (m.isReachableFromLeader && !m.isDiskFailing && v.pods.get(m.podOrdinal!)?.isReady),
+    )
+  )
+}
+
+/** True if planned work is in progress on this other shard, whose own conditions report its faults. */
+export function hasPlannedWork(v: PlannerView, shard: number): boolean {
+  const { status = {} } = v.observed.sharding?.shards.find(({ id }) => id === shard)?.cluster ?? {}
+  return isStopped(status) || (status.members ?? []).some(({ plannedSince }) => plannedSince !== undefined)
+}
