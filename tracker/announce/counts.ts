@@ -33,7 +33,8 @@ const SHARED_ANNOUNCES = PRIVATE_CLIENT_ANNOUNCES + 1
 const SHARED_ADDRESS = SHARED_ANNOUNCES + 1
 const LAST_SHARED_ANNOUNCE_MS = SHARED_ADDRESS + 5
 const DROPPED_REFRESHES = LAST_SHARED_ANNOUNCE_MS + 1
-const JOINS_OVER_SHARE = DROPPED_REFRESHES + 1
+const DROPPED_AMOUNTS = DROPPED_REFRESHES + 1
+const JOINS_OVER_SHARE = DROPPED_AMOUNTS + 1
 const JOINS_NEAR_SHARE = JOINS_OVER_SHARE + 1
 const CHANGES_OVER_FEED_SHARE = JOINS_NEAR_SHARE + 1
 const FIRST_CLIENT = CHANGES_OVER_FEED_SHARE + 1
@@ -97,6 +98,10 @@ export class RequestCounts {
     values[SHARED_ANNOUNCES]!++
   }
 
+  addDroppedAmounts(): void {
+    this.values[DROPPED_AMOUNTS]!++
+  }
+
   addDroppedRefresh(): void {
     this.values[DROPPED_REFRESHES]!++
   }
@@ -131,6 +136,7 @@ export function sumRequestCounts(all: readonly RequestCounts[]) {
     announces: byProtocol(ANNOUNCE_REQUEST),
     scrapes: byProtocol(SCRAPE_REQUEST),
     privateAnnounces: sumAt(all, PRIVATE_ANNOUNCES),
+    droppedAmounts: sumAt(all, DROPPED_AMOUNTS),
     droppedRefreshes: sumAt(all, DROPPED_REFRESHES),
     joinsOverShare: sumAt(all, JOINS_OVER_SHARE),
     joinsNearShare: sumAt(all, JOINS_NEAR_SHARE),

@@ -35,6 +35,7 @@ import * as outcomes from './outcomes.ts'
 import { ChangeAdmission } from './ratelimit/admission.ts'
 import { LonelyPeerIntervals, OTHER_CLIENTS_MIN_SECONDS } from './ratelimit/lonely-peers.ts'
 import { SearchBudget } from './ratelimit/search-budget.ts'
+import { RefreshQueue } from './refresh-queue.ts'
 import type { AnnounceRequest } from './request.ts'
 
 const { BOGON_ADDRESS, PUBLIC_ADDRESS, classifyAddress } = addresses
@@ -75,6 +76,7 @@ export class AnnouncePipeline {
   /** A front end sets this when it stops before its replica, to reject new requests. */
   isStopping = false
   readonly requestCounts: RequestCounts
+  readonly refreshes: RefreshQueue
   readonly routes: ShardRoutes
   readonly admission: ChangeAdmission | null
   private readonly options: PipelineOptions
@@ -99,6 +101,7 @@ export class AnnouncePipeline {
     this.searchBudget = new SearchBudget(seed)
     this.announcer.searchLimit = this.searchBudget
     this.requestCounts = options.requestCounts ?? new RequestCounts()
+    this.refreshes = new RefreshQueue(options.peerRefreshRing, this.requestCounts)
     this.routes = new ShardRoutes(store)
     const maxPendingChanges = options.commitQueue.capacity
     this.admission =
@@ -240,9 +243,10 @@ export class AnnouncePipeline {
     if (slot >= 0 && !routes.serves(slot)) return FORWARD
 
     if (decision === 'denied') return this.denyTorrent(request)
-    if (decision === 'refresh') this.queuePeerRefresh(announcer.encodedPeerRefresh)
-    else if (decision === 'read conflict' && request.mayRetryRead) return RETRY_READ
-    else if (decision !== 'no update') return this.admitChange(request)
+    if (decision === 'read conflict' && request.mayRetryRead) return RETRY_READ
+    if (decision !== 'refresh' && decision !== 'no update') return this.admitChange(request)
+    if (announcer.hasNewAmounts) this.refreshes.addAmounts(words, at, announcer)
+    else if (decision === 'refresh') this.refreshes.addTimestamp(announcer.encodedPeerRefresh)
     return this.succeed(request, SERVED)
   }
 
@@ -319,15 +323,6 @@ export class AnnouncePipeline {
     return (
       this.checksCredentials && isBarredLeecher(this.options.store, words, at, at + CHANGE_INFO_HASH_OFFSET)
     )
-  }
-
-  /** Queues the renewal of a peer's timestamp. Returns false if the queue is full. */
-  queuePeerRefresh(encodedRefresh: number): boolean {
-    const { peerRefreshRing } = this.options
-    const hasRoom = peerRefreshRing.freeWordCount(1) > 0
-    if (hasRoom) peerRefreshRing.push(encodedRefresh)
-    else this.requestCounts.addDroppedRefresh()
-    return hasRoom
   }
 
   /** Returns the text that tells the client of `request` why it failed. INVALID has none. */

@@ -3,9 +3,11 @@
 // changes are validated later, deterministically, when they are applied.
 
 import {
+  PART_TYPE_PEER_AMOUNTS,
   PART_TYPE_PEER_CHANGES,
   PART_TYPE_PEER_REFRESHES,
   PART_TYPE_PUBLICATIONS,
+  PART_TYPE_REFRESHES_WITHOUT_AMOUNTS,
 } from '../swarm/entries/entry.ts'
 import { areValidPackedRefreshes } from '../swarm/entries/refreshes.ts'
 import { BATCH_PART, MEMBER_BATCH } from '../swarm/records/entry.ts'
@@ -48,19 +50,19 @@ export function findBatchFormatError(
 
 /** Validates the `count` refreshes, changes or publications of a part. Returns the problem, or null. */
 function findPayloadError(type: number, count: number, payload: Int32Array): string | null {
-  if (type === PART_TYPE_PEER_REFRESHES)
+  if (type === PART_TYPE_PEER_REFRESHES || type === PART_TYPE_REFRESHES_WITHOUT_AMOUNTS)
     return areValidPackedRefreshes(toBytes(payload), count)
       ? null
       : 'the declared number of peer refreshes does not match the data'
-  if (type !== PART_TYPE_PEER_CHANGES && type !== PART_TYPE_PUBLICATIONS)
+  if (type !== PART_TYPE_PEER_CHANGES && type !== PART_TYPE_PEER_AMOUNTS && type !== PART_TYPE_PUBLICATIONS)
     return 'the batch has a part of an unknown type'
   let at = 0
   for (let i = 0; i < count; i++) {
     if (at >= payload.length) return 'a part of the batch has fewer changes than it declares'
     at +=
-      type === PART_TYPE_PEER_CHANGES
-        ? loggedRecordWordCount(payload[at]!)
-        : publicationRecordWordCount(payload, at)
+      type === PART_TYPE_PUBLICATIONS
+        ? publicationRecordWordCount(payload, at)
+        : loggedRecordWordCount(payload[at]!)
   }
   return at === payload.length && count >= 0 ? null : 'the declared number of changes does not match the data'
 }

@@ -8,7 +8,7 @@
 import { writeSync } from 'node:fs'
 import type { ChangeFeed, FeedBatch } from '../consensus/batches/feed.ts'
 import type { BatchId } from '../consensus/transport/frames/frame-body.ts'
-import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
+import { BatchWriter, batchEntry, WORDS_PER_QUEUED_REFRESH } from '../swarm/entries/entry.ts'
 import type { SwarmMachine } from '../swarm/machine/machine.ts'
 import { MEMBER_BATCH } from '../swarm/records/entry.ts'
 import { type BatchDelay, idleBatchDelay, nextBatchAtMs, nextBatchDelay } from '../threads/batch-delay.ts'
@@ -33,7 +33,7 @@ export const FLUSH_THRESHOLD_CHANGES = 1024
  * Maximum number of peer refreshes per front end and batch. With nine front ends, half of the batch remains
  * for changes.
  */
-const MAX_REFRESHES_PER_FRONT_END = 14_336
+const MAX_REFRESH_WORDS_PER_FRONT_END = 14_336 * WORDS_PER_QUEUED_REFRESH
 /** Number of waiting peer refreshes at which a batch is sent immediately. */
 const FLUSH_THRESHOLD_REFRESHES = 16_384
 const MAX_REFRESH_DELAY_MS = 1000
@@ -84,7 +84,6 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
   private readonly options: RingFeedOptions
   private readonly frontEndRings: readonly FrontEndRings[]
   private readonly batchWriter = new BatchWriter(MAX_BATCH_BYTES)
-  private readonly refreshBuffer = new Int32Array(MAX_REFRESHES_PER_FRONT_END)
   readonly publicationQueue = new PublicationQueue()
   /** Batches handed to the member and not yet applied, ordered by batch number. */
   private readonly pendingBatches: PendingRingBatch[] = []
@@ -150,7 +149,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     let refreshes = 0
     for (const p of this.frontEndRings) {
       changes += p.changeRing.readableCount()
-      refreshes += p.peerRefreshRing.readableCount()
+      refreshes += p.peerRefreshRing.readableCount() / WORDS_PER_QUEUED_REFRESH
     }
     if (changes >= FLUSH_THRESHOLD_CHANGES || refreshes >= FLUSH_THRESHOLD_REFRESHES) return nowMs
     this.refreshFlushDueAtMs =
@@ -166,8 +165,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
     batchWriter.beginBatch(this.options.memberId, this.options.incarnation, number)
     // Add peer refreshes to the batch first. Reading removes them from their ring, so they must all fit.
     frontEndRings.forEach(({ peerRefreshRing }, producer) => {
-      const taken = peerRefreshRing.drain(this.refreshBuffer, 0, MAX_REFRESHES_PER_FRONT_END)
-      if (taken > 0) batchWriter.addRefreshes(producer, this.refreshBuffer, taken)
+      batchWriter.takeRefreshes(producer, peerRefreshRing, MAX_REFRESH_WORDS_PER_FRONT_END)
     })
     // Start with a different front end each time, so that none starves when batches are full.
     let oldestChangeAtMs = Math.min(nowMs, this.publicationQueue.queuedSinceMs)
@@ -256,7 +254,7 @@ export class RingFeed implements ChangeFeed<PendingRingBatch> {
         this.queueCommitResult(number, p.changeRing.head, count, REFUSED)
         p.changeRing.markRecordsRead(count)
       }
-      while (p.peerRefreshRing.drain(this.refreshBuffer, 0, this.refreshBuffer.length) > 0);
+      p.peerRefreshRing.markWordsRead(p.peerRefreshRing.readableCount())
     })
   }
 

@@ -5,7 +5,7 @@ import { allocateChangeRingBuffer, allocateWordRingBuffer } from './ring.ts'
 export type FrontEndRingBuffers = {
   /** A `ChangeRing` of changes to commit. */
   readonly changeRingBuffer: SharedArrayBuffer
-  /** A `WordRing` with one 32-bit word for each known peer that announced again without a change. */
+  /** A `WordRing` of the known peers that announced again without a change. */
   readonly peerRefreshRingBuffer: SharedArrayBuffer
   /** An `OutcomeRing` that tells the front end whether each change was applied, refused or timed out. */
   readonly commitResultRingBuffer: SharedArrayBuffer
@@ -15,7 +15,7 @@ export type FrontEndRingBuffers = {
 
 /**
  * Allocates a front end's rings. The first two arguments are the maximum numbers of pending changes and
- * of queued peer refreshes. Both must be powers of two.
+ * of queued peer refreshes, which take two words each. Both must be powers of two.
  */
 export function allocateFrontEndRings(
   maxPending: number,
@@ -24,7 +24,7 @@ export function allocateFrontEndRings(
 ): FrontEndRingBuffers {
   return {
     changeRingBuffer: allocateChangeRingBuffer(maxPending),
-    peerRefreshRingBuffer: allocateWordRingBuffer(maxRefreshes),
+    peerRefreshRingBuffer: allocateWordRingBuffer(2 * maxRefreshes),
     commitResultRingBuffer: allocateWordRingBuffer(Math.max(4096, maxPending * 4)),
     wakeupEventFd,
   }

@@ -190,6 +190,7 @@ function toSwarmPeerMessage({
   seeder,
   passkeyName,
   peerIdKeyAndTotals,
+  hasOutdatedAmounts,
   announcedSecondsAgo,
 }: ListedPeer): MessageInitShape<typeof SwarmPeerSchema> {
   const end = endpointOrPeerId.length - 2
@@ -216,6 +217,7 @@ function toSwarmPeerMessage({
     downloadedBytes: totalOf(downloaded),
     ...(isLeftKnown && { leftBytes }),
     uploadedBytes: totalOf(uploaded),
+    amountsOutdated: hasOutdatedAmounts,
   }
 }
 

@@ -46,6 +46,7 @@ export function peerJson(peer: SwarmPeer): object {
     leftBytes: peer.leftBytes === undefined ? null : Number(peer.leftBytes),
     downloadedBytes: Number(peer.downloadedBytes),
     uploadedBytes: Number(peer.uploadedBytes),
+    amountsOutdated: peer.amountsOutdated,
     announcedSecondsAgo: peer.announcedSecondsAgo ?? null,
   }
 }

@@ -99,7 +99,7 @@ export class PeerUpkeep {
     if (isDue) {
       this.nextUpkeepAtMs = (Math.floor(nowMs / UPKEEP_INTERVAL_MS) + 1) * UPKEEP_INTERVAL_MS
       this.checkPeers(nowMs)
-      if (this.lastHeartbeatMs === nowMs) publishRefreshes()
+      publishRefreshes()
     }
     if (isDue || this.isUrgent) this.queueChanges(nowMs)
     if (isDue) this.endPreviousRun()
@@ -150,7 +150,7 @@ export class PeerUpkeep {
     if (!this.writeAdmittedPeer(peer, nowMs)) return void this.markOutdated(peer)
     const refresh = announcer.encodeRefreshIfDue(record.words, refreshAfterMs)
     if (refresh !== null) {
-      if (refresh !== 0 && pipeline.queuePeerRefresh(refresh)) this.lastHeartbeatMs = nowMs
+      if (refresh !== 0 && pipeline.refreshes.addTimestamp(refresh)) this.lastHeartbeatMs = nowMs
     } else if (!announcer.isTorrentDenied(record.words, 0)) {
       counts.restored++
       this.markOutdated(peer)

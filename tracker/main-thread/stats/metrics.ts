@@ -139,6 +139,11 @@ export const METRICS: readonly Metric<MetricValues>[] = [
     (f) => f.requestCounts.droppedRefreshes,
   ),
   defineCounter(
+    'skep_dropped_amounts_total',
+    'Anonymous announces whose new byte counts were not stored because of load',
+    (f) => f.requestCounts.droppedAmounts,
+  ),
+  defineCounter(
     'skep_feed_share_rejections_total',
     'Announces rejected because their passkey has used its hourly share of the transfer feed',
     (f) => f.requestCounts.changesOverFeedShare,

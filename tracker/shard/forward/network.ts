@@ -18,7 +18,7 @@ import { Forwarder, type Recipient } from './forwarder.ts'
 import { FORWARDER_SLEEPING_WORD, type ForwardQueueBuffers, IS_LOWEST_LIVE_SHARD_WORD } from './queue.ts'
 
 const MAX_UNCOMMITTED_CHANGES = 32_768
-const MAX_QUEUED_REFRESHES = 65_536
+const MAX_QUEUED_REFRESH_WORDS = 131_072
 /**
  * A batch has a fixed cost on both replicas, so the forwarder pauses for this long per small batch that it
  * has sent. A request that finds it idle is sent at once.
@@ -55,7 +55,7 @@ export type ShardNetworkOptions = ShardFrontEnds & {
 export function allocateExecutorRings(): FrontEndRingBuffers {
   return {
     changeRingBuffer: allocateChangeRingBuffer(MAX_UNCOMMITTED_CHANGES),
-    peerRefreshRingBuffer: allocateWordRingBuffer(MAX_QUEUED_REFRESHES),
+    peerRefreshRingBuffer: allocateWordRingBuffer(MAX_QUEUED_REFRESH_WORDS),
     commitResultRingBuffer: allocateWordRingBuffer(MAX_UNCOMMITTED_CHANGES * 4),
     wakeupEventFd: -1,
   }

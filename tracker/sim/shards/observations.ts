@@ -11,7 +11,6 @@ import type { SimReplica } from './deployment.ts'
 const MAX_PEERS = 50
 const peers = new Uint16Array(MAX_PEERS * 9)
 const handles = new Int32Array(MAX_PEERS)
-const refreshes = new Int32Array(1)
 
 export function hexOf(infoHash: Int32Array): string {
   return Buffer.from(infoHash.buffer).toString('hex', 0, 4)
@@ -26,8 +25,8 @@ export function announceAt(replica: SimReplica, words: Int32Array): string | nul
   const pipeline = replica.beginRequest()
   let outcome: PipelineResult = pipeline.announce(request)
   peerRefreshRing.publishToConsumer()
-  if (peerRefreshRing.drain(refreshes, 0, 1) > 0)
-    shard.commitBatch((writer) => writer.addRefreshes(0, refreshes, 1))
+  if (peerRefreshRing.readableCount() > 0)
+    shard.commitBatch((writer) => writer.takeRefreshes(0, peerRefreshRing))
   if (outcome === AWAIT_COMMIT) {
     shard.commitBatch((writer) => writer.addChanges(0, { words, at: () => 0 }, 0, 1))
     replica.catchUp()

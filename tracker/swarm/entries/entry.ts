@@ -52,6 +52,21 @@ const ENTRY_FORMAT_VERSION = 1
 export const PART_TYPE_PEER_CHANGES = 0
 export const PART_TYPE_PEER_REFRESHES = 1
 export const PART_TYPE_PUBLICATIONS = 2
+/** Change records that only renew the timestamp and the amounts of a stored peer (peers/amounts.ts). */
+export const PART_TYPE_PEER_AMOUNTS = 3
+/** Packed refreshes whose new amounts were dropped. */
+export const PART_TYPE_REFRESHES_WITHOUT_AMOUNTS = 4
+
+/** In a front end's ring, the type of its part precedes each refresh. */
+export const WORDS_PER_QUEUED_REFRESH = 2
+
+type RefreshRing = {
+  readonly words: Int32Array
+  readonly indexMask: number
+  readonly head: number
+  readableCount(): number
+  markWordsRead(count: number): void
+}
 
 /**
  * Encodes one cluster member's batch of peer changes, timestamp refreshes and published metadata for the Raft
@@ -61,6 +76,7 @@ export class BatchWriter {
   private readonly batchWords: Int32Array<ArrayBuffer>
   private readonly batchBytes: Uint8Array
   private refreshSortKeys = new Uint32Array(1024)
+  private takenRefreshes = new Int32Array(0)
   private readonly header: EditableViewOf<typeof MEMBER_BATCH>
 
   constructor(maxBytes: number) {
@@ -109,8 +125,38 @@ export class BatchWriter {
     return n
   }
 
+  /**
+   * Moves about `maxWords` from a front end's ring of refreshes (announce/refresh-queue.ts) to the batch.
+   * Refreshes that do not fit are lost.
+   */
+  takeRefreshes(producer: number, ring: RefreshRing, maxWords = ring.words.length): void {
+    const { words, indexMask, head } = ring
+    const wordCount = Math.min(ring.readableCount(), maxWords)
+    if (wordCount === 0) return
+    if (wordCount > this.takenRefreshes.length) this.takenRefreshes = new Int32Array(2 * wordCount)
+    const { batchWords, takenRefreshes: taken } = this
+    let [read, at, amountCount] = [0, this.nextPayloadOffset, 0]
+    // Plain refreshes fill `taken` from its start, and those without amounts from its end.
+    let [start, end] = [0, taken.length]
+    while (read < wordCount) {
+      const type = words[(head + read++) & indexMask]
+      const first = words[(head + read) & indexMask]!
+      const length = type === PART_TYPE_PEER_AMOUNTS ? loggedRecordWordCount(first) : 1
+      if (type !== PART_TYPE_PEER_AMOUNTS) taken[type === PART_TYPE_PEER_REFRESHES ? start++ : --end] = first
+      else if (at + length <= batchWords.length) {
+        for (let i = 0; i < length; i++) batchWords[at++] = words[(head + read + i) & indexMask]!
+        amountCount++
+      }
+      read += length
+    }
+    ring.markWordsRead(read)
+    if (amountCount > 0) this.endPart(producer, PART_TYPE_PEER_AMOUNTS, 0, amountCount, at)
+    this.addRefreshes(producer, taken, start)
+    this.addRefreshes(producer, taken.subarray(end), taken.length - end, PART_TYPE_REFRESHES_WITHOUT_AMOUNTS)
+  }
+
   /** Adds `count` peer refreshes, one word each, to the batch. Returns how many fitted. */
-  addRefreshes(producer: number, words: Int32Array, count: number): number {
+  addRefreshes(producer: number, words: Int32Array, count: number, type = PART_TYPE_PEER_REFRESHES): number {
     const from = this.nextPayloadOffset * 4
     const n = Math.min(count, Math.floor((this.batchBytes.length - from) / MAX_BYTES_PER_PACKED_REFRESH))
     if (n <= 0) return 0
@@ -118,7 +164,7 @@ export class BatchWriter {
     const to = packRefreshes(words, n, this.refreshSortKeys, this.batchBytes, from)
     const end = (to + 3) >>> 2
     this.batchBytes.fill(PADDING_BYTE, to, end * 4)
-    this.endPart(producer, PART_TYPE_PEER_REFRESHES, 0, n, end)
+    this.endPart(producer, type, 0, n, end)
     return n
   }
 

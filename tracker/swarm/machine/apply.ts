@@ -26,8 +26,10 @@ import {
   type Growth,
   HYBRID_PAIRS_ENTRY_KIND,
   isConfigEntry,
+  PART_TYPE_PEER_AMOUNTS,
   PART_TYPE_PEER_CHANGES,
   PART_TYPE_PUBLICATIONS,
+  PART_TYPE_REFRESHES_WITHOUT_AMOUNTS,
   REPLACE_SWARMS_ENTRY_KIND,
   RESTORE_CHUNK_ENTRY_KIND,
   SETTINGS_ENTRY_KIND,
@@ -292,8 +294,20 @@ export class EntryApplier {
       at = payload + part.payloadWords
       if (part.type === PART_TYPE_PEER_CHANGES) this.applyServedPeerChanges(w, payload, part)
       else if (part.type === PART_TYPE_PUBLICATIONS) this.applyServedPublications(w, payload, part)
-      else unpackRefreshes(this.currentEntryBytes, payload * 4, at * 4, part.count, this.applyPeerRefreshes)
+      else if (part.type === PART_TYPE_PEER_AMOUNTS) this.applyServedAmounts(w, payload, part)
+      else {
+        const lacksAmounts = part.type === PART_TYPE_REFRESHES_WITHOUT_AMOUNTS
+        unpackRefreshes(this.currentEntryBytes, payload * 4, at * 4, part.count, (words, count) => {
+          this.prefetcher.prefetchForRefreshes(words, count)
+          for (let i = 0; i < count; i++) this.tableWriter.refreshPeerTimestamp(words[i]!, lacksAmounts)
+        })
+      }
     }
+  }
+
+  private applyServedAmounts(w: Int32Array, from: number, { count }: BatchPart): void {
+    for (let o = from, i = 0; i < count; i++, o += loggedRecordWordCount(w[o]!))
+      if (this.routes.servesInfoHash(w, loggedBodyOffset(w, o))) this.tableWriter.refreshPeerAmounts(w, o)
   }
 
   private applyServedPublications(w: Int32Array, from: number, part: BatchPart): void {
@@ -336,11 +350,6 @@ export class EntryApplier {
     const { batchMemberId, batchMemberIncarnation } = this.tableWriter
     const first = (part.first + skipped) | 0
     this.events.onChangesApplied(batchMemberId, batchMemberIncarnation, part.producer, first, count, wasMoved)
-  }
-
-  private readonly applyPeerRefreshes = (words: Int32Array, count: number): void => {
-    this.prefetcher.prefetchForRefreshes(words, count)
-    for (let i = 0; i < count; i++) this.tableWriter.refreshPeerTimestamp(words[i]!)
   }
 
   /** Applies `count` logged records starting at w[from]. Returns the offset after them. */

@@ -26,6 +26,7 @@ import {
   writePublication,
 } from '../table/publications.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
+import { markAmountsOutdated, writeAmounts } from './amounts.ts'
 import {
   dropTagIndex,
   type FoundPeer,
@@ -35,7 +36,7 @@ import {
 } from './dual-stack.ts'
 import { makeRoom, peerPagesFor, TABLE_PARTS } from './hidden-swarms.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
-import { writePasskeyDetail } from './passkey-detail.ts'
+import { passkeyDetailOffset, writePasskeyDetail } from './passkey-detail.ts'
 import { clientOfPeer, sessionPeersOf } from './passkey-peers.ts'
 import { isAddressShared } from './shared-address.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
@@ -433,7 +434,7 @@ export class TableWriter {
    * The refresh is dropped if the peer is no longer at that table position. Its next announce makes up for
    * that, because a peer lives for at least two intervals.
    */
-  refreshPeerTimestamp(word: number): void {
+  refreshPeerTimestamp(word: number, lacksAmounts = false): void {
     const family = this.store.peersOf((word & REFRESH_IPV6_FLAG) !== 0)
     const unit = peerSlotOfRefresh(family, word)
     if (
@@ -444,7 +445,41 @@ export class TableWriter {
       return
     }
     family.setTimeBucket(unit, this.store.currentTimeBucket)
+    if (lacksAmounts) markAmountsOutdated(family, unit)
     this.store.incrementCounter('refreshes')
+  }
+
+  /**
+   * Renews the timestamp and the amounts of the anonymous record at words[at]. It never adds a peer, and is
+   * dropped if the client has since left, completed or been replaced.
+   */
+  refreshPeerAmounts(words: Int32Array, at: number): void {
+    const s = this.store
+    const body = loggedBodyOffset(words, at)
+    const k = s.findTorrentOffset(words, body)
+    const family = this.loadLookupKey(words, at)
+    const unit = k < 0 ? -1 : this.findByLookupKey(k, words[at]!)
+    const isClient =
+      unit >= 0 &&
+      (family.identityTagOf(unit) === identityTagOfRecord(words, at, body) ||
+        hasPeerId(family, unit, words, body + PEER_ID))
+    s.incrementCounter(isClient ? 'refreshes' : 'stale_refreshes')
+    if (!isClient) return
+    const hasPasskey = isWebPeer(words[at]!)
+      ? family.detailOf(unit, passkeyDetailOffset(true)) !== 0
+      : clientOfPeer(s, k, family, unit) !== null
+    this.beginSwarmWrite(k)
+    family.setTimeBucket(unit, s.currentTimeBucket)
+    if (!hasPasskey) writeAmounts(family, unit, words[at]!, words, body + PEER_ID)
+    this.endSwarmWrite(k)
+  }
+
+  /** Returns the position of the peer with the loaded key in the set that `word0` names, or -1. */
+  private findByLookupKey(k: number, word0: number): number {
+    const s = this.store
+    if (!isWebPeer(word0)) return s.findPeer(k, hasIpv6(word0), isSeeder(word0))
+    const e = s.extensionOffsetOf(k)
+    return e < 0 ? -1 : s.peers6.findByLookupKey(s.extensionRecords, webPeerSetOffset(e, isSeeder(word0)))
   }
 
   /** Removes a peer. The caller must hold the swarm's seqlock. */

@@ -9,11 +9,13 @@ import { identityTagOfRecord, reportsBytes } from '../accounting/announce.ts'
 import { SessionFinder } from '../accounting/session-finder.ts'
 import { peekCredential } from '../credentials/credentials.ts'
 import { encodePeerRefresh } from '../entries/refreshes.ts'
+import { hasNewAmounts } from '../peers/amounts.ts'
 import { hasPeerId } from '../peers/identity.ts'
 import * as records from '../records/torrent.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
+import { LAZY_AMOUNTS_VERSION } from '../table/cluster-version.ts'
 import * as layout from '../table/layout.ts'
 import * as peerSet from '../table/peer-set.ts'
 import { acquireSpinLock, type Store } from '../table/store.ts'
@@ -42,7 +44,7 @@ export const IPV6_PEERS = 2
 
 /** The result of classifying an announce. */
 export type AnnounceDecision =
-  /** The swarm table needs no update. */
+  /** The swarm table needs no update, except for `hasNewAmounts`. */
   | 'no update'
   /** Only the peer's timestamp is renewed. The front end responds at once and queues `encodedPeerRefresh`. */
   | 'refresh'
@@ -96,6 +98,10 @@ export class Announcer {
    * 'refresh'.
    */
   encodedPeerRefresh = 0
+  /** After 'refresh' or 'no update': true if the announce's amounts are to be replicated (peers/amounts.ts). */
+  hasNewAmounts = false
+  /** After those results: true if the peer has already announced in this time bucket. */
+  isTimestampCurrent = false
   /**
    * The offset of the torrent record that the next lookup tries first, as found by prefetching, or -1 for
    * none.
@@ -341,9 +347,20 @@ export class Announcer {
     if (this.isPeerOfOtherClient(words, at)) return 'needs commit'
     const ageMs = s.bucketsSince(family.timeBucketOf(this.clientPeerSlot)) * TIME_BUCKET_MS
     if (ageMs > MAX_INTERVALS_FOR_REFRESH * 1000 * s.control.intervalMaxSeconds) return 'needs commit'
-    if (ageMs !== 0) this.encodedPeerRefresh = encodePeerRefresh(family, this.clientPeerSlot)
+    this.prepareRefresh(words, at)
     this.writeResponseCountsAndPeers(k, words, at, want, families, out, o)
-    return ageMs === 0 ? 'no update' : 'refresh'
+    return this.isTimestampCurrent ? 'no update' : 'refresh'
+  }
+
+  /** Compares an announce that needs no commit with the peer at `clientPeerSlot`. */
+  protected prepareRefresh(words: Int32Array, at: number): void {
+    const { store, clientPeerSlot: unit } = this
+    const family = store.peersOf(hasIpv6(words[at]!))
+    this.isTimestampCurrent = store.bucketsSince(family.timeBucketOf(unit)) === 0
+    if (!this.isTimestampCurrent) this.encodedPeerRefresh = encodePeerRefresh(family, unit)
+    this.hasNewAmounts =
+      hasNewAmounts(family, unit, words[at]!, words, at + CHANGE_PEER_DETAILS_OFFSET) &&
+      store.clusterVersion >= LAZY_AMOUNTS_VERSION
   }
 
   /** True if the client has a passkey, and the peer at `clientPeerSlot` only shares its address and port. */

@@ -4,6 +4,7 @@
 import { hashPeerId, identityTagForPasskey } from '../accounting/announce.ts'
 import { SessionFinder } from '../accounting/session-finder.ts'
 import { findCredentialByNumber } from '../credentials/credentials.ts'
+import { takeOutdatedMark } from '../peers/amounts.ts'
 import { BROWSER_DETAIL_OFFSET } from '../peers/browser-detail.ts'
 import { passkeyDetailOffset } from '../peers/passkey-detail.ts'
 import { UNCOUNTED_MARK_OFFSET } from '../peers/uncounted-seeders.ts'
@@ -15,6 +16,7 @@ import {
   PEER_DETAILS,
   TORRENT,
 } from '../records/torrent.ts'
+import { LAZY_AMOUNTS_VERSION } from '../table/cluster-version.ts'
 import type { PeerSetPool } from '../table/family.ts'
 import { setOf, sizeOfPair, sizeOfSet } from '../table/peer-set.ts'
 import type { Store } from '../table/store.ts'
@@ -34,6 +36,8 @@ export type SwarmPeer = {
   readonly passkeyName: string
   /** The words of the peer's PEER_DETAILS, or null if the cluster does not store them. */
   readonly peerIdKeyAndTotals: Int32Array<ArrayBuffer> | null
+  /** True if the totals may be older than the peer's last announce. */
+  readonly hasOutdatedAmounts: boolean
 }
 
 export class SwarmPeersReader extends SwarmRowReader {
@@ -104,6 +108,7 @@ export class SwarmPeersReader extends SwarmRowReader {
   /** Returns the peers that the last `tryReadTorrent` copied. */
   peers(): SwarmPeer[] {
     const hasDetails = this.store.limits.details
+    const renewsAmounts = this.store.clusterVersion >= LAZY_AMOUNTS_VERSION
     return Array.from({ length: this.copiedPeerCount }, (_, i) => {
       const kind = i < this.ipv4PeerCount ? 'v4' : i < this.ipv4AndIpv6PeerCount ? 'v6' : 'web'
       const start = i * IPV6_ENDPOINT_UINT16S
@@ -120,6 +125,7 @@ export class SwarmPeersReader extends SwarmRowReader {
         seeder: this.seederFlags[i] === 1,
         passkeyName,
         peerIdKeyAndTotals: hasDetails ? details : null,
+        hasOutdatedAmounts: takeOutdatedMark(details) || (!renewsAmounts && passkeyName === ''),
       }
     })
   }

@@ -1,6 +1,6 @@
 // Read side of a WebSocket (WebTorrent) announce: decides whether it needs a change, and returns the counts
 // and the peers that can receive its offers. Its records are change records with the WEBSOCKET_PEER_FLAG
-// flag. An announce never refreshes such a peer. The replica that holds its socket refreshes it
+// flag. Only new amounts refresh such a peer. Otherwise the replica that holds its socket does
 // (`encodeRefreshIfDue`), until the socket closes or the announces stop.
 
 import { encodePeerRefresh } from '../entries/refreshes.ts'
@@ -233,6 +233,7 @@ export class WebAnnouncer extends Announcer {
   ): AnnounceDecision {
     this.locateClientInSwarm(k, words, at)
     if (!this.isClientStoredHere) return 'needs commit'
+    this.prepareRefresh(words, at)
     this.writeResponseCountsAndPeers(k, words, at, want)
     return 'no update'
   }

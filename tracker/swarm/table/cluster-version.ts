@@ -13,6 +13,8 @@ export const MAX_CLUSTER_VERSION = 11
  * moves, its restart may replace a client at another address, and presence has both of its addresses.
  */
 export const ROAMING_CLIENTS_VERSION = 11
+/** From this version on, the log has the amounts of anonymous refreshes (peers/amounts.ts). */
+export const LAZY_AMOUNTS_VERSION = 11
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

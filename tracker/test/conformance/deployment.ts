@@ -13,6 +13,8 @@ import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { httpGet } from '@skep/testing/harness/tracker.ts'
 import { until } from '@skep/testing/harness/wait.ts'
+import type { SwarmPeer } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import { FailoverClient } from '../../commands/swarms/api-client.ts'
 import { type Announce, type Connection, PROTOCOLS } from './protocols.ts'
 
 /** Generous, because processes are slow on a busy machine. */
@@ -37,6 +39,7 @@ export class Deployment {
   /** What `skep_announces_total` must report over both shards, by protocol and outcome. */
   readonly expectedCounts = new Map<string, number>()
   private observer!: Connection
+  private readerToken = ''
 
   get forwarder(): Replica {
     return this.cluster.replicas[0]!
@@ -55,6 +58,8 @@ export class Deployment {
     await this.cluster.addShards([1])
     await this.cluster.waitUntilBalanced()
     await prepare(this)
+    const reader = { name: 'observer', role: 'TOKEN_ROLE_READER' }
+    this.readerToken = (await this.cluster.control<{ text: string }>('AddToken', reader)).text
     const identity = { address: '9.9.9.9', passkey: await this.addPasskey('observer'), form: '/t/KEY/NAME' }
     this.observer = await PROTOCOLS.HTTP.open(this.owner, identity)
     await this.waitForConfiguration()
@@ -83,6 +88,20 @@ export class Deployment {
     const counts = await this.observer.scrape(infoHash)
     assert.ok(!('failure' in counts), JSON.stringify(counts))
     return counts.seeders + counts.leechers
+  }
+
+  /** Returns the peers of a swarm, as a replica of the other shard lists them. */
+  async listPeers(infoHash: Announce['infoHash']): Promise<SwarmPeer[]> {
+    const baseUrls = [`http://127.0.0.1:${this.forwarder.httpPort}`]
+    const tracker = new FailoverClient({ baseUrls, fallbackUrls: [], tlsOptions: null }, [this.readerToken])
+    const end = new AbortController()
+    return await tracker
+      .call(async (client) => {
+        for await (const { peers } of client.watchSwarms({ infoHashes: [infoHash], peers: true }, end))
+          if (peers[0]) return peers[0].peers
+        return []
+      })
+      .finally(() => end.abort())
   }
 
   async deny(list: 'DENY' | 'NETWORKS', entries: readonly Uint8Array[]): Promise<void> {

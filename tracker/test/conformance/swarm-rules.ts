@@ -49,6 +49,20 @@ export const SWARM_RULES: readonly Rule[] = [
     },
   },
   {
+    name: 'lists the amounts of the latest announce, which waits for no commit',
+    async check(cell) {
+      const client = await cell.join({ left: 100 })
+      await client.succeeds('served', { left: 70, uploaded: 5 })
+      const list = async () => (await cell.deployment.listPeers(cell.infoHash))[0]
+      await until('the new amounts', WAIT_MS, async () => (await list())?.uploadedBytes === 5n, 500)
+      const isUnknown = cell.differs(cell.name === 'WebSocket', "A browser's `left` is not stored.")
+      assert.partialDeepStrictEqual(await list(), {
+        amountsOutdated: false,
+        ...(!isUnknown && { leftBytes: 70n }),
+      })
+    },
+  },
+  {
     name: 'counts a completion once after a first announce with left=0, as from a magnet link',
     async check(cell) {
       const client = await cell.connect()

@@ -254,8 +254,8 @@ async function continueSessions(d: Deployment, name: ReplicaName, secrets: SiteS
 
 async function peersOf(d: Deployment, name: ReplicaName, infoHash: string): Promise<Row[]> {
   const { peers } = await watchSwarms<{ peers?: Row[] }>(d, name, { infoHashes: [infoHash], peers: true })
-  // The client's name is not stored, but derived from the peer ID.
-  return sorted(peers?.[0]?.peers).map(({ client: _, ...stored }) => stored)
+  // These two fields are derived from what is stored.
+  return sorted(peers?.[0]?.peers).map(({ client: _, amountsOutdated: __, ...stored }) => stored)
 }
 
 async function waitForNoPeers(d: Deployment, name: ReplicaName, infoHash: string): Promise<void> {

@@ -13,7 +13,7 @@ import {
 } from '@skep/wire/tracker/udp-tracker.ts'
 import { announceCount, requestCountsOf } from '../../../announce/fixtures/counts.ts'
 import type { OutcomeName } from '../../../announce/outcomes.ts'
-import { accessListChangeEntry } from '../../../swarm/entries/entry.ts'
+import { accessListChangeEntry, WORDS_PER_QUEUED_REFRESH } from '../../../swarm/entries/entry.ts'
 import { DENY_LIST } from '../../../swarm/table/access.ts'
 import type { Settings } from '../../../swarm/table/settings.ts'
 import { APPLIED, COMMIT_OUTCOME_UNKNOWN, REFUSED } from '../../../threads/outcome.ts'
@@ -147,7 +147,7 @@ test('responds to an unchanged re-announce without a commit, and queues at most 
     commit()
   }
   assert.equal(outcomeCount(bench, 'committed'), 1)
-  assert.equal(bench.peerRefreshRing.tail, 3)
+  assert.equal(bench.peerRefreshRing.tail, 3 * WORDS_PER_QUEUED_REFRESH)
 })
 
 test('sends every announce with an event through the Raft log, because the local table may be stale', () => {
@@ -174,7 +174,7 @@ test('a client that sends a new key with every announce, like aria2, re-announce
     for (let step = 0; step < 16; step++) replica.advanceClusterTime(1000)
   }
   assert.equal(outcomeCount(bench, 'committed'), 1)
-  assert.equal(bench.peerRefreshRing.tail, 49)
+  assert.equal(bench.peerRefreshRing.tail, 49 * WORDS_PER_QUEUED_REFRESH)
   assert.deepEqual(peers('5.6.7.9', { port: 2 }), ['5.6.7.8:6881'])
 })
 

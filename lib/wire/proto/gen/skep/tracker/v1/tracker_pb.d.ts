@@ -1383,7 +1383,6 @@ export declare type SwarmPeer = Message<"skep.tracker.v1.SwarmPeer"> & {
 
   /**
    * Time from the peer's last announce to this message, in steps of 16 seconds. Absent for a WebRTC peer.
-   * Without a passkey, the byte counts can be older: they are stored when the peer joins or sends an event.
    *
    * @generated from field: optional uint32 announced_seconds_ago = 9;
    */
@@ -1395,6 +1394,13 @@ export declare type SwarmPeer = Message<"skep.tracker.v1.SwarmPeer"> & {
    * @generated from field: string client = 10;
    */
   client: string;
+
+  /**
+   * True if the byte counts may be older than the last announce, because the tracker dropped them under load.
+   *
+   * @generated from field: bool amounts_outdated = 11;
+   */
+  amountsOutdated: boolean;
 };
 
 /**
@@ -1451,7 +1457,6 @@ export declare type SwarmPeerJson = {
 
   /**
    * Time from the peer's last announce to this message, in steps of 16 seconds. Absent for a WebRTC peer.
-   * Without a passkey, the byte counts can be older: they are stored when the peer joins or sends an event.
    *
    * @generated from field: optional uint32 announced_seconds_ago = 9;
    */
@@ -1463,6 +1468,13 @@ export declare type SwarmPeerJson = {
    * @generated from field: string client = 10;
    */
   client?: string;
+
+  /**
+   * True if the byte counts may be older than the last announce, because the tracker dropped them under load.
+   *
+   * @generated from field: bool amounts_outdated = 11;
+   */
+  amountsOutdated?: boolean;
 };
 
 /**
