@@ -178,6 +178,7 @@ function incidentOf(measurement: Measurement): Incident {
     replica,
     wasLeader,
     pauseMs: Math.round(pauseMs ?? performance.now() - startedMs),
+    isPaused: pauseMs === null,
     peersBefore: acknowledged.length,
     outcome,
   }

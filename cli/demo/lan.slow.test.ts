@@ -29,8 +29,9 @@ test('with --lan and without multicast, the demo', NEEDS_ROOT, async (t) => {
     (await runProgram([...enter(demo), 'curl', '-sk', '--noproxy', '*', '-w', ' %{http_code}', url, ...args]))
       .out
 
-  await t.test('says that multicast does not work', async () => {
-    await demo.waitFor(/(multicast does not work)/)
+  await t.test('says that the sidecars do not run, and that a phone cannot install the app', async () => {
+    await demo.waitFor(/(multicast sidecars have exited)/)
+    assert.match(demo.text(), /cannot install the app/)
   })
 
   await t.test('opens only its page to the network, with TLS and a QR code', async () => {

@@ -17,6 +17,7 @@ import { quoteShellWords, skepCommand } from '@skep/runtime/terminal/shell-quote
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import { listMulticastInterfaces } from '@skep/tracker/multicast/links.ts'
 import { pairingUrl } from '@skep/wire/agent/pairing.ts'
+import { formatNumber } from '@skep/wire/format.ts'
 import { endpointVariables, print } from '../start/agent.ts'
 import { ensureAgentTokenFile } from '../start/agent-key.ts'
 import { connect, type DemoAgent, planAgents, repeatTransfer, startAgents } from './agents.ts'
@@ -40,7 +41,7 @@ export function newDemoCommand() {
   return newCommand(
     'skep demo',
     'Run three replicas and three agents that exchange a file, and open a live map of them.\n' +
-      'The web UI can kill, partition or freeze a replica. All data is deleted when the demo ends.',
+      'The web UI can kill, partition or freeze a replica. It needs about 1 GB of memory, and deletes all its data.',
   )
     .option('--lan', 'Also serve the web UI to the LAN over HTTPS, and print a QR code for a phone.')
     .option('--no-open', 'Only print the link, without opening a browser.')
@@ -53,7 +54,7 @@ export async function demoCommand(args: string[]): Promise<number> {
   const lanAddress = options.lan ? findLanAddress() : null
   process.title = 'skep demo'
   const { first } = catchSignals()
-  print('starting three replicas and three agents')
+  print('starting three replicas; the demo needs about 1 GB of memory')
   await using workspace = await Workspace.open()
   const running = run(workspace, lanAddress, options.open).then(() => first)
   await Promise.race([first, running, workspace.watchHelper()])
@@ -69,6 +70,7 @@ async function run(workspace: Workspace, lanAddress: string | null, opensBrowser
   const server = new DemoServer(agents)
   const origins = await listen(server, lanAddress)
   const cluster = await startCluster(workspace, ports)
+  print('the replicas serve; starting three agents and the generated peers')
   const tokenFile = await createToken(workspace, cluster)
   const variables = {
     ...endpointVariables(cluster.replicas.map(({ endpoints }) => endpoints)),
@@ -76,7 +78,12 @@ async function run(workspace: Workspace, lanAddress: string | null, opensBrowser
   }
   const webUiUrlOf = (agent: DemoAgent): string => (origins.lan?.origin ?? origins.local) + pathOf(agent)
   const peers = new GeneratedPeers(cluster.replicas, (await readFile(tokenFile, 'utf8')).trim())
-  await Promise.all([startAgents(workspace, agents, ports, variables, webUiUrlOf), peers.start(workspace)])
+  await Promise.all([
+    startAgents(workspace, agents, ports, variables, webUiUrlOf).then(() => print('the agents run')),
+    peers
+      .start(workspace)
+      .then(() => print(`the tracker lists ${formatNumber(peers.count)} generated peers so far`)),
+  ])
   void repeatTransfer(agents, signal, print)
 
   let hasMulticast: boolean | null = null
@@ -96,7 +103,7 @@ async function run(workspace: Workspace, lanAddress: string | null, opensBrowser
   }
   hasMulticast = await startSidecars(workspace, cluster, ports)
   if (!hasMulticast && !signal.aborted)
-    print('multicast does not work on this machine, so the sidecars are not used; the demo goes on')
+    print('the multicast sidecars have exited, as the log explains; the demo goes on without them')
 }
 
 /** False without a terminal, and in its background, where a read would suspend the demo (SIGTTIN). */
@@ -161,6 +168,8 @@ async function printLink(agent: DemoAgent, { local, lan }: Origins): Promise<str
     `  Phone        ${linkAt(origin)}`,
     "               The browser warns about the demo's own certificate. Its SHA-256 fingerprint is",
     `               ${fingerprint}`,
+    '               A phone cannot install the app from an untrusted certificate. To see the installed app,',
+    '               open the Web UI link in Chrome or Edge on this machine, and choose Install.',
     '',
     ...renderQrCodeLines(linkAt(origin), process.stdout.isTTY).map((line) => `    ${line}`),
     '',

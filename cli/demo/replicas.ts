@@ -20,6 +20,7 @@ import { type Workspace, whenReady } from './workspace.ts'
 /** A partition or freeze ends by itself after this time. */
 const MAX_FAULT_MS = 120_000
 const STATUS_TIMEOUT_MS = 2000
+const DISCOVERY_RETRY_DELAY_MS = 20_000
 
 export type LocalCluster = { readonly replicas: readonly Replica[]; readonly keyFile: string }
 
@@ -36,6 +37,8 @@ export async function startCluster(workspace: Workspace, ports: Ports): Promise<
       `--replica-port=${ports.replica}`,
       '--health-port=0',
       '--udp-workers=1',
+      // Each announce moves its peer's progress bar.
+      '--interval=10s',
     ],
     { from: 'user' },
   )
@@ -52,7 +55,10 @@ export async function startCluster(workspace: Workspace, ports: Ports): Promise<
   return { replicas, keyFile }
 }
 
-/** Starts a sidecar for each replica. Resolves with true if `skep discover` then finds the cluster. */
+/**
+ * Starts a sidecar for each replica. Resolves with true once `skep discover` has found the cluster, or with
+ * false if the sidecars have exited. A discovery without a result proves nothing, and is repeated.
+ */
 export async function startSidecars(
   workspace: Workspace,
   { replicas, keyFile }: LocalCluster,
@@ -70,9 +76,15 @@ export async function startSidecars(
       '--log-format=pretty',
     ]),
   )
-  const discovery = workspace.spawn(['discover', ...group, '--timeout=20s'])
   // On a platform without the sidecar, it exits with an error at once.
-  return (await Promise.race([discovery.exited, sidecars[0]!.exited])).code === OK
+  const exited = Promise.all(sidecars.map((sidecar) => sidecar.exited)).then(() => null)
+  while (!workspace.signal.aborted) {
+    const discovery = workspace.spawn(['discover', ...group, '--timeout=20s'])
+    const status = await Promise.race([exited, discovery.exited])
+    if (status?.code === OK) return true
+    if ((await Promise.race([exited, sleep(DISCOVERY_RETRY_DELAY_MS)])) === null) break
+  }
+  return false
 }
 
 export class Replica {

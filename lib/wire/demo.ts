@@ -29,6 +29,8 @@ export type Incident = {
   readonly wasLeader: boolean
   /** Time from the fault until a replica acknowledged a join that was sent after it, or until now. */
   readonly pauseMs: number
+  /** No such join has been acknowledged yet. */
+  readonly isPaused: boolean
   /** The generated peers that the tracker had acknowledged before the fault. */
   readonly peersBefore: number
   /** The leader after the pause, and how many of those same peers it lists. Null until then. */
@@ -45,6 +47,6 @@ export type DemoState = {
   readonly catchUp: CatchUp | null
   /** The generated peers that the tracker has acknowledged. */
   readonly generatedPeers: number
-  /** Whether a sidecar has responded to a multicast request. Null until that is known. */
+  /** True once a sidecar has responded to a multicast request, false if they have exited, and otherwise null. */
   readonly hasMulticast: boolean | null
 }

@@ -43,6 +43,7 @@ export type Options = {
   peers: number
   skew: number
   seeders: number
+  downloadSeconds: number
   numwant: number
   mix: readonly [announces: number, scrapes: number, connects: number]
   joins: number
@@ -101,6 +102,12 @@ function addWorkloadOptions(base: Command): Command {
       3,
     )
     .option('--seeders <share>', 'Fraction of peers that are seeders.', numberInRange(0, 1), 0.75)
+    .option(
+      '--download-seconds <s>',
+      'Time in which a leecher reports a whole download. With 0, its byte counts are constant.',
+      numberInRange(0, 86_400),
+      0,
+    )
     .option('--numwant <n>', 'Number of peers to request.', integerArgumentParser(0, 1000), 30)
     .option(
       '--joins <permille|all>',
@@ -197,8 +204,8 @@ async function runLoad(text: string, options: Options) {
     throw new TargetError(
       `${target.address} is not this machine. Load-testing another party's tracker is an attack. If the tracker is yours, pass --i-own-this-tracker`,
     )
-  const { torrents, peers, skew, seeders, seed } = options
-  const shape: PopulationShape = { torrents, peers, skew, seeders, seed }
+  const { torrents, peers, skew, seeders, seed, downloadSeconds } = options
+  const shape: PopulationShape = { torrents, peers, skew, seeders, seed, downloadSeconds }
   const model = buildModel(shape)
   const family = target.family
   const sources = options.source ?? (await defaultSources(target, options.sources))

@@ -23,6 +23,8 @@ export type PopulationShape = {
   /** Fraction of the peers that are seeders, from 0 to 1. */
   readonly seeders: number
   readonly seed: number
+  /** The time in which a leecher reports a whole download, again and again. Without it, amounts are constant. */
+  readonly downloadSeconds?: number
 }
 
 export type PeerPopulation = {
@@ -76,6 +78,11 @@ export function peerWord(torrent: number, rank: number): number {
 
 export function isSeeder(shape: PopulationShape, torrent: number, rank: number): boolean {
   return (hashWordPair(rank, torrent ^ 0x5bd1e995) >>> 0) / 4294967296 < shape.seeders
+}
+
+/** Returns the size of a torrent whose leechers report progress. It is from 128 MiB to 4 GiB. */
+export function torrentBytesOf({ seed }: PopulationShape, torrent: number): number {
+  return Math.max(2 ** 27, hashWordPair(torrent, seed) >>> 0)
 }
 
 export function swarmSizeOf(model: PeerPopulation, torrent: number): number {

@@ -2,7 +2,14 @@
 
 import { LOAD_TEST_PEER_ID_PREFIX } from '@skep/wire/bittorrent/peer-id.ts'
 import { ANNOUNCE, CONNECT, PROTOCOL_ID, SCRAPE } from '@skep/wire/tracker/udp-tracker.ts'
-import { isSeeder, type PeerPopulation, peerWord, portOf, type SourceLayout } from './model.ts'
+import {
+  isSeeder,
+  type PeerPopulation,
+  peerWord,
+  portOf,
+  type SourceLayout,
+  torrentBytesOf,
+} from './model.ts'
 
 /** The tracker knows this prefix, and does not take the many peers of one address for source NAT. */
 const PEER_ID_PREFIX = new TextEncoder().encode(LOAD_TEST_PEER_ID_PREFIX)
@@ -48,6 +55,13 @@ export function writeAnnounce(
     left,
     portOf(sourceLayout, torrentIndex, peerIndexInTorrent),
   )
+  const { downloadSeconds } = model.shape
+  if (left === 0 || !downloadSeconds) return
+  const headStart = (peerWord(torrentIndex, peerIndexInTorrent) >>> 0) / 2 ** 32
+  const size = torrentBytesOf(model.shape, torrentIndex)
+  const downloaded = Math.floor(size * ((headStart + Date.now() / 1000 / downloadSeconds) % 1))
+  writeUint32(out, at + 60, downloaded)
+  writeUint32(out, at + 68, size - downloaded)
 }
 
 /** Writes all of an announce but its info hash. The peer ID and the key depend on the peer and `idSeed`. */

@@ -21,7 +21,6 @@ export function Access({ selected }: { selected: string }) {
   return (
     <div class="cards with-side">
       <RoleHint method="ChangeAccess" />
-      <Settings title={t.clientLists} form="clients" hint={t.clientListsText} />
       <section>
         <nav class="sections" aria-label={t.access}>
           {ACCESS_LISTS.map((each) => (
@@ -36,6 +35,7 @@ export function Access({ selected }: { selected: string }) {
         </nav>
         <Entries key={list} list={list} />
       </section>
+      <Settings title={t.clientLists} form="clients" hint={t.clientListsText} />
     </div>
   )
 }

@@ -6,7 +6,8 @@ import { Icon } from '../components/icon.tsx'
 import { type Instance, visibleMinorityOf, webUiLinksOf } from '../model/cluster.ts'
 import { language, messages } from '../state/preferences.ts'
 import { agent, linkState } from '../state/store.ts'
-import { Warning } from './controls.tsx'
+import { isWideScreen } from '../state/wide-screen.ts'
+import { Sheet, Warning } from './controls.tsx'
 import { NO_RESPONSE } from './state/api.ts'
 import { clusterMessages, formatNumber } from './state/language.ts'
 import { membersWithWebUi, signInCodes, webUiUrls } from './state/other-consoles.ts'
@@ -50,7 +51,12 @@ export function HealthSummary() {
   const isGatewayBehind = health.state === 'degraded' && gateway !== undefined && !gateway.observed.serving
   if (isGatewayBehind) problems.push(t.swarmsMayBeOld(gateway.name))
   return (
-    <Headline state={health.state} title={summary} lines={details ?? problems}>
+    <Headline
+      state={health.state}
+      title={summary}
+      shortTitle={summary.split(/[,:]/)[0]!}
+      lines={details ?? problems}
+    >
       {(health.state === 'unknown' || isGatewayBehind) && <OtherConsoles />}
     </Headline>
   )
@@ -60,12 +66,15 @@ function LostConnection() {
   const t = clusterMessages.value
   const error = gatewayError.value
   const time = new Date(updatedAtMs.value).toLocaleTimeString(language.value, { hourCycle: 'h23' })
-  const lines = [
-    ...(updatedAtMs.value > 0 ? [messages.value.lastUpdated(time)] : []),
-    ...(error && error.code !== NO_RESPONSE ? [error.message] : []),
-  ]
+  const reason = error && error.code !== NO_RESPONSE ? [error.message] : []
+  const lines = [...(updatedAtMs.value > 0 ? [messages.value.lastUpdated(time)] : []), ...reason]
+  // Only the agent can tell that it reaches no replica. A timeout may be this device's own.
   if (agent.value && linkState.value === 'open' && !isSilent())
-    return <Headline state="unknown" title={t.agentReachesNone} lines={lines} />
+    return reason.length > 0 ? (
+      <Headline state="unknown" title={t.agentReachesNone} lines={lines} />
+    ) : (
+      <Headline state="unknown" title={t.noRecentStatus} lines={[t.somethingIsSlow, ...lines]} />
+    )
   const title = agent.value ? messages.value.offline : t.lostReplica(gatewayName.value || location.host)
   return (
     <Headline
@@ -78,22 +87,52 @@ function LostConnection() {
   )
 }
 
-type HeadlineProps = { state: string; title: string; lines: readonly string[]; children?: ComponentChildren }
+type HeadlineProps = {
+  readonly state: string
+  readonly title: string
+  readonly shortTitle?: string
+  readonly lines: readonly string[]
+  readonly children?: ComponentChildren
+}
 
-function Headline({ state, title, lines, children }: HeadlineProps) {
-  const isWarning = state === 'degraded' || state === 'unknown'
+/** On a phone, this is one line of fixed height, which opens a sheet with the whole text. */
+function Headline({ state, title, shortTitle = title, lines, children }: HeadlineProps) {
+  const icon = state !== 'connecting' && <Icon name={state === 'healthy' ? 'done' : 'trouble'} />
+  const details = lines.map((text) => <div key={text}>{text}</div>)
+  if (isWideScreen.value)
+    return (
+      <div class="health" data-state={state} role="status">
+        {icon}
+        <b>{capitalize(title)}</b>
+        {details}
+        {children}
+      </div>
+    )
+  const line = (
+    <>
+      {icon}
+      <span class="health-line">
+        <b>{capitalize(shortTitle)}</b> {lines.length > 0 && `· ${lines.join(' · ')}`}
+      </span>
+      <Icon name="back" />
+    </>
+  )
   return (
-    <div class={isWarning ? 'note warning health' : 'note health'} data-state={state} role="status">
-      <b class="with-icon">
-        {(isWarning || state === 'outage') && <Icon name="trouble" />}
-        <span>{title}</span>
-      </b>
-      {lines.map((text) => (
-        <div key={text}>{text}</div>
-      ))}
-      {children}
+    <div class="health" data-state={state} role="status">
+      <Sheet title={capitalize(title)} label={line}>
+        {() => (
+          <div class="health-details">
+            {details}
+            {children}
+          </div>
+        )}
+      </Sheet>
     </div>
   )
+}
+
+function capitalize(text: string): string {
+  return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
 /** Links to the web UI at the other replicas. An agent's page has no token for them. */

@@ -3,11 +3,13 @@
 import type { PasskeyJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useState } from 'preact/hooks'
 import { AddField, ChoiceField } from '../components/forms/fields.tsx'
+import { Icon } from '../components/icon.tsx'
 import { Search } from '../components/search-field.tsx'
 import { formatBytes, formatDate, formatDuration, formatRatio } from '../model/format.ts'
 import { base64ToHex } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
-import { Permitted, PollState, RoleHint, usePages, Warning } from './controls.tsx'
+import { isWideScreen } from '../state/wide-screen.ts'
+import { Permitted, PollState, RoleHint, Sheet, usePages, Warning } from './controls.tsx'
 import { PasskeyDialog } from './passkey-dialog.tsx'
 import { Settings } from './settings.tsx'
 import { callClusterApi, changeCluster } from './state/api.ts'
@@ -27,52 +29,76 @@ export function Passkeys() {
   const [opened, setOpened] = useState<PasskeyJson>()
   const [pageToken, pager] = usePages<string>('', filter)
   const page = usePolled((signal) => fetchPage(filter.trim(), pageToken, signal), [filter, pageToken])
-  const add = async (name: string) =>
-    setOpened((await changeCluster('AddPasskey', { name, lifetimeSeconds })).passkey)
+  const form = (onAdded?: () => void) => (
+    <>
+      <ChoiceField
+        name={t.lifetime}
+        value={lifetimeSeconds}
+        choices={Object.fromEntries(
+          LIFETIMES_IN_DAYS.map((days) => [days * SECONDS_PER_DAY, t.lifetimeOf(days)]),
+        )}
+        onChange={setLifetimeSeconds}
+      />
+      <AddField
+        name={t.newPasskey}
+        onAdd={async (name) => {
+          const { passkey } = await changeCluster('AddPasskey', { name, lifetimeSeconds })
+          onAdded?.()
+          setOpened(passkey)
+        }}
+      />
+    </>
+  )
+  const addLabel = (
+    <>
+      <Icon name="add" /> {t.addPasskey}
+    </>
+  )
   return (
-    <div class="cards with-side">
-      <RoleHint method="AddPasskey" />
-      {clusterStatus.value.passkeys === 'PASSKEY_MODE_OFF' && <Warning>{t.passkeysOff}</Warning>}
-      <Settings title={t.rules} form="passkeys" />
-      <section>
-        <h2>{t.users}</h2>
-        <Permitted method="AddPasskey">
-          <ChoiceField
-            name={t.lifetime}
-            value={lifetimeSeconds}
-            choices={Object.fromEntries(
-              LIFETIMES_IN_DAYS.map((days) => [days * SECONDS_PER_DAY, t.lifetimeOf(days)]),
-            )}
-            onChange={setLifetimeSeconds}
-          />
-          <AddField name={t.newPasskey} onAdd={add} />
-        </Permitted>
-        <search class="toolbar">
-          <Search value={filter} onText={setFilter} />
-        </search>
-        <PollState {...page} />
-        {page.value?.passkeys.length === 0 && <p class="hint">{filter ? t.noMatches : t.noPasskeys}</p>}
-        <Permitted method="GetPasskey">
-          <ul class="rows" aria-label={t.passkeys}>
-            {page.value?.passkeys.map((passkey) => (
-              <li key={passkey.name}>
-                <bdi class="name">{passkey.name}</bdi>
-                <PasskeyFacts {...passkey} />
-                <button
-                  type="button"
-                  aria-label={`${t.manage} ${passkey.name}`}
-                  onClick={() => setOpened(passkey)}
-                >
-                  {t.manage}
-                </button>
-              </li>
-            ))}
-          </ul>
-        </Permitted>
-        {pager(page.value?.pageToken)}
-      </section>
-      {opened && <PasskeyDialog passkey={opened} onClose={() => setOpened(undefined)} />}
-    </div>
+    <>
+      <div class="cards with-side">
+        <RoleHint method="AddPasskey" />
+        {clusterStatus.value.passkeys === 'PASSKEY_MODE_OFF' && <Warning>{t.passkeysOff}</Warning>}
+        <section>
+          <h2>{t.users}</h2>
+          {isWideScreen.value && <Permitted method="AddPasskey">{form()}</Permitted>}
+          <search class="toolbar">
+            <Search value={filter} onText={setFilter} />
+          </search>
+          <PollState {...page} />
+          {page.value?.passkeys.length === 0 && <p class="hint">{filter ? t.noMatches : t.noPasskeys}</p>}
+          <Permitted method="GetPasskey">
+            <ul class="rows" aria-label={t.passkeys}>
+              {page.value?.passkeys.map((passkey) => (
+                <li key={passkey.name}>
+                  <bdi class="name">{passkey.name}</bdi>
+                  <PasskeyFacts {...passkey} />
+                  <button
+                    type="button"
+                    aria-label={`${t.manage} ${passkey.name}`}
+                    onClick={() => setOpened(passkey)}
+                  >
+                    {t.manage}
+                  </button>
+                </li>
+              ))}
+            </ul>
+          </Permitted>
+          {pager(page.value?.pageToken)}
+        </section>
+        <Settings title={t.rules} form="passkeys" />
+        {opened && <PasskeyDialog passkey={opened} onClose={() => setOpened(undefined)} />}
+      </div>
+      {!isWideScreen.value && (
+        <div class="actions dock">
+          <Permitted method="AddPasskey">
+            <Sheet title={t.addPasskey} label={addLabel} class="primary">
+              {form}
+            </Sheet>
+          </Permitted>
+        </div>
+      )}
+    </>
   )
 }
 

@@ -120,7 +120,7 @@ function Actions(instance: Instance) {
     reportOutcome(changeCluster('TransferLeadership', {}, name), t.leadershipTransferred(name))
   return (
     <>
-      <div class="actions">
+      <div class="actions dock">
         {role === 'leader' && status?.raft?.members?.some(({ voter, self }) => voter && !self) && (
           <Permitted method="TransferLeadership">
             <button type="button" onClick={transfer}>

@@ -1,7 +1,7 @@
 // The live cluster screen: its health and its tabs. The tabs load together, because the web UI's server may
 // be gone when one is opened.
 
-import { useEffect } from 'preact/hooks'
+import { useEffect, useLayoutEffect, useRef } from 'preact/hooks'
 import { Lazy } from '../components/lazy.tsx'
 import { CLUSTER_TABS, routeToFragment } from '../model/route.ts'
 import { IS_DEMO } from '../state/demo.ts'
@@ -47,7 +47,6 @@ export function Cluster() {
 }
 
 function CurrentScreen() {
-  const t = clusterMessages.value
   const at = route.value
   if (at.screen !== 'cluster') return null
   if (at.part === 'swarms' && at.selected !== '') return <Swarm key={at.selected} infoHash={at.selected} />
@@ -56,19 +55,31 @@ function CurrentScreen() {
     <section class="cluster" aria-labelledby="title">
       <h1 id="title">{messages.value.cluster}</h1>
       <HealthSummary />
-      <nav class="tabs" aria-label={messages.value.cluster}>
-        {CLUSTER_TABS.map((part) => (
-          <a
-            key={part}
-            href={routeToFragment({ screen: 'cluster', part, selected: '' })}
-            aria-current={part === at.part ? 'page' : undefined}
-          >
-            {t[part]}
-          </a>
-        ))}
-      </nav>
+      <Tabs current={at.part} />
       {IS_DEMO && at.part === 'replicas' && at.selected === '' && <Lazy load={loadDemoPanel} />}
       <Tab selected={at.selected} />
     </section>
+  )
+}
+
+/** One row, which scrolls sideways on a phone. */
+function Tabs({ current }: { current: keyof typeof TABS }) {
+  const row = useRef<HTMLElement>(null)
+  useLayoutEffect(() => {
+    const link = row.current!.querySelector<HTMLElement>('[aria-current]')!
+    row.current!.scrollLeft = link.offsetLeft - (row.current!.clientWidth - link.clientWidth) / 2
+  }, [current])
+  return (
+    <nav class="tabs" ref={row} aria-label={messages.value.cluster}>
+      {CLUSTER_TABS.map((part) => (
+        <a
+          key={part}
+          href={routeToFragment({ screen: 'cluster', part, selected: '' })}
+          aria-current={part === current ? 'page' : undefined}
+        >
+          {clusterMessages.value[part]}
+        </a>
+      ))}
+    </nav>
   )
 }

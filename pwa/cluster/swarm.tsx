@@ -4,12 +4,12 @@ import { clientNameOf, formatPeerId } from '@skep/wire/bittorrent/peer-id.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { CopyButton } from '../components/copy-button.tsx'
 import { Icon } from '../components/icon.tsx'
-import { formatBytes, formatDuration } from '../model/format.ts'
+import { formatBytes, formatDuration, formatPercent } from '../model/format.ts'
 import { base64ToHex, hexToBase64, type ListedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
-import { Permitted, usePages, Warning } from './controls.tsx'
+import { Permitted, Sheet, usePages, Warning } from './controls.tsx'
 import { DataTable } from './data-table.tsx'
 import { HealthSummary } from './health.tsx'
 import { changeAccess, fetchAccessPage } from './state/access.ts'
@@ -37,6 +37,8 @@ export function Swarm({ infoHash }: { infoHash: string }) {
   const { seen, problem } = useSwarm(infoHash, from)
   const { swarm, peers, total } = seen ?? { swarm: null, peers: [], total: 0 }
   const [named] = nameSwarms(swarm ? [swarm] : [], allTorrents())
+  const { value: denied } = usePolled(() => fetchAccessPage('deny', infoHash), [infoHash])
+  const isBlocked = denied?.active && denied.entries.includes(infoHash)
   const isLoading = seen === null && problem === '' && connection.value !== 'lost'
   return (
     <article class="cluster swarm" aria-labelledby="title">
@@ -47,26 +49,31 @@ export function Swarm({ infoHash }: { infoHash: string }) {
         <h1 id="title">
           <bdi>{named?.name || infoHash}</bdi>
         </h1>
+        {!isWideScreen.value && (
+          <Sheet title={t.swarmActions} label={<Icon name="more" />} isIconOnly>
+            {(close) => <Actions infoHash={infoHash} isBlocked={isBlocked} onChange={close} />}
+          </Sheet>
+        )}
       </div>
       <HealthSummary />
       {problem === '' ? null : <p class="note problem">{problem}</p>}
       <p class="details" role="status" aria-busy={isLoading}>
         {isLoading ? messages.value.connecting : named ? <SwarmFacts swarm={named} /> : seen && t.noSwarm}
       </p>
-      <Actions infoHash={infoHash} />
-      {peers.length > 0 && <Peers peers={peers} receivedAtMs={seen!.receivedAtMs!} />}
-      {peers.some(({ seeder, passkeyName }) => !seeder && !passkeyName) && (
-        <p class="hint">{t.amountsAreFromEvents}</p>
+      {isBlocked && <Warning>{t.isBlocked}</Warning>}
+      {isWideScreen.value && <Actions infoHash={infoHash} isBlocked={isBlocked} />}
+      {peers.length > 0 && (
+        <Peers peers={peers} sizeBytes={named?.sizeBytes ?? 0} receivedAtMs={seen!.receivedAtMs!} />
       )}
       {pager(from + PAGE_SIZE < total ? from + PAGE_SIZE : 0)}
     </article>
   )
 }
 
-function Actions({ infoHash }: { infoHash: string }) {
+type ActionsProps = { infoHash: string; isBlocked: boolean | undefined; onChange?: () => void }
+
+function Actions({ infoHash, isBlocked, onChange }: ActionsProps) {
   const t = clusterMessages.value
-  const { value: denied } = usePolled(() => fetchAccessPage('deny', infoHash), [infoHash])
-  const isBlocked = denied?.active && denied.entries.includes(infoHash)
   // A hybrid torrent has two swarms.
   const findHashes = async (): Promise<string[]> => {
     const ofAgent = allTorrents()
@@ -86,26 +93,24 @@ function Actions({ infoHash }: { infoHash: string }) {
   const toggle = async () => (isBlocked ? changeAccess('deny', 'REMOVE', await findHashes()) : block())
   const deleteSwarm = () =>
     changeCluster('DeleteSwarm', { infoHash: hexToBase64(infoHash) }, undefined, t.confirmations.deleteSwarm)
+  const report = (change: Promise<unknown>, text: string): void => {
+    onChange?.()
+    reportOutcome(change, text)
+  }
   return (
-    <>
-      {isBlocked && <Warning>{t.isBlocked}</Warning>}
-      <div class="actions">
-        <CopyButton text={infoHash} name={t.copyInfoHash} />
-        <Permitted method="ChangeAccess">
-          <button
-            type="button"
-            onClick={() => reportOutcome(toggle(), isBlocked ? t.entryRemoved : t.entryAdded)}
-          >
-            {isBlocked ? t.unblock : t.confirmations.block.action}
-          </button>
-        </Permitted>
-        <Permitted method="DeleteSwarm">
-          <button type="button" onClick={() => reportOutcome(deleteSwarm(), t.swarmDeleted)}>
-            {t.confirmations.deleteSwarm.action}
-          </button>
-        </Permitted>
-      </div>
-    </>
+    <div class="actions stacked">
+      <CopyButton text={infoHash} name={t.copyInfoHash} />
+      <Permitted method="ChangeAccess">
+        <button type="button" onClick={() => report(toggle(), isBlocked ? t.entryRemoved : t.entryAdded)}>
+          {isBlocked ? t.unblock : t.confirmations.block.action}
+        </button>
+      </Permitted>
+      <Permitted method="DeleteSwarm">
+        <button type="button" class="danger" onClick={() => report(deleteSwarm(), t.swarmDeleted)}>
+          {t.confirmations.deleteSwarm.action}
+        </button>
+      </Permitted>
+    </div>
   )
 }
 
@@ -129,11 +134,29 @@ function idOf({ peerId }: SwarmPeer) {
   return peerId && <code>{formatPeerId(atob(peerId))}</code>
 }
 
+function outdatedNoteOf({ amountsOutdated }: SwarmPeer) {
+  return amountsOutdated && <i>{clusterMessages.value.amountsOutdated}</i>
+}
+
 function amount(bytes: string): string {
   return formatBytes(Number(bytes), language.value)
 }
 
-function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedAtMs: number }) {
+/** Returns nothing if the torrent's size or the peer's `left` is unknown, or if they contradict each other. */
+function progressOf({ seeder, leftBytes, amountsOutdated }: SwarmPeer, sizeBytes: number) {
+  const share = seeder ? 1 : 1 - Number(leftBytes) / sizeBytes
+  if (!(sizeBytes > 0 && share >= 0)) return null
+  return (
+    <span class={`peer-progress ${seeder ? 'seeding' : amountsOutdated ? '' : 'downloading'}`}>
+      <progress value={share} aria-label={messages.value.columns.progress} />
+      <span>{formatPercent(share, language.value)}</span>
+    </span>
+  )
+}
+
+type PeersProps = { peers: readonly SwarmPeer[]; sizeBytes: number; receivedAtMs: number }
+
+function Peers({ peers, sizeBytes, receivedAtMs }: PeersProps) {
   const t = clusterMessages.value
   // Each poll of the status renders the ages again.
   const elapsedSeconds = Math.max(0, updatedAtMs.value - receivedAtMs) / 1000
@@ -155,6 +178,13 @@ function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedA
             'peer-user': [t.columns.user, 'text', (peer: SwarmPeer) => peer.passkeyName],
           }),
           'peer-client': [t.columns.client, 'text', clientOf],
+          ...(sizeBytes > 0 && {
+            'peer-progress': [
+              messages.value.columns.progress,
+              'text',
+              (peer: SwarmPeer) => progressOf(peer, sizeBytes),
+            ],
+          }),
           'peer-left': [
             t.columns.left,
             'numeric',
@@ -166,6 +196,7 @@ function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedA
             (peer) => amount(peer.downloadedBytes),
           ],
           'peer-announced': [t.columns.announced, 'numeric', ageOf],
+          ...(peers.some(outdatedNoteOf) && { 'peer-note': [t.columns.note, 'text', outdatedNoteOf] }),
           'peer-id': [t.columns.peerId, 'text', idOf],
         }}
       />
@@ -175,14 +206,18 @@ function Peers({ peers, receivedAtMs }: { peers: readonly SwarmPeer[]; receivedA
       {peers.map((peer) => (
         <li key={keyOf(peer)} class="peer">
           <span class="name">{endpointOf(peer)}</span>
-          <span class="details">
-            {peer.passkeyName && <span>{`${t.columns.user}: ${peer.passkeyName}`}</span>}
-            {clientOf(peer)}
+          <span class="peer-client">{clientOf(peer)}</span>
+          {progressOf(peer, sizeBytes)}
+          <span class="details peer-amounts">
+            <span>{t.downloaded(amount(peer.downloadedBytes))}</span>
             <span>
               {peer.seeder ? t.seeding : peer.leftBytes ? t.left(amount(peer.leftBytes)) : t.unknownLeft}
             </span>
-            <span>{t.downloaded(amount(peer.downloadedBytes))}</span>
+            {outdatedNoteOf(peer)}
+          </span>
+          <span class="details">
             {ageOf(peer) && <span>{`${t.columns.announced} ${ageOf(peer)}`}</span>}
+            {peer.passkeyName && <span>{`${t.columns.user}: ${peer.passkeyName}`}</span>}
             {idOf(peer)}
           </span>
         </li>

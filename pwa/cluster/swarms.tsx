@@ -16,6 +16,7 @@ import {
   nameSwarms,
   swarmHashesOf,
 } from '../model/swarms.ts'
+import { IS_DEMO } from '../state/demo.ts'
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
@@ -61,7 +62,11 @@ export function Swarms() {
   return (
     <>
       <search class="toolbar">
-        <Search value={filter} placeholder={t.swarmSearch} onText={setFilter} />
+        <Search
+          value={filter}
+          placeholder={isWideScreen.value ? t.swarmSearch : messages.value.search}
+          onText={setFilter}
+        />
         <Select name={t.sortBy} value={order} choices={t.orders} onChange={setOrder} />
       </search>
       <PollState {...page} />
@@ -114,6 +119,9 @@ function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Or
       <NextStep class="placeholder">{t.noSwarms}</NextStep>
     )
   const swarms = nameSwarms(found.swarms, allTorrents()).sort(COMPARATORS[order])
+  // The demo's own file matters more than its generated swarms.
+  const isReal = ({ hex }: NamedSwarm) => Number(allTorrents().some(({ infoHash }) => infoHash === hex))
+  if (IS_DEMO) swarms.sort((a, b) => isReal(b) - isReal(a))
   const hasDetails = swarms.some((swarm) => swarm.name !== '' || swarm.hybridVersion > 0)
   const { name, size } = messages.value.columns
   return (
@@ -135,7 +143,7 @@ function SwarmListPage({ found, order, filtered }: { found: SwarmPage; order: Or
           }}
         />
       ) : (
-        <ul class="rows" aria-label={t.swarms}>
+        <ul class="rows swarm-rows" aria-label={t.swarms}>
           {swarms.map((swarm) => (
             <li key={swarm.hex}>
               {linkTo(swarm)}

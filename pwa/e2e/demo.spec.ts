@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import { expect, type Page } from '@playwright/test'
 import { startDemo } from '@skep/testing/harness/demo.ts'
 import { callControl, trackerStats, writeNetworkKey } from '@skep/testing/harness/tracker.ts'
+import { DEMO_FAULTS, type DemoFault } from '@skep/wire/demo.ts'
 import { checkInBothThemes } from './support/accessibility.ts'
 import { test } from './support/test.ts'
 import { DESKTOP, type Device, PHONE, type Testbed } from './support/testbed.ts'
@@ -18,7 +19,7 @@ async function openDemo(testbed: Testbed, device: Device) {
   const token = writeNetworkKey(join(demo.dataDir, 'network.key'))
   const page = await testbed.openPage(demo.link, device, { bypassCSP: true })
   const panel = page.getByRole('region', { name: 'Demo' })
-  await expect(panel).toContainText(/3,\d{3} peers are generated/)
+  await expect(panel).toContainText('see what is lost')
   const statsOf = (name: string) => trackerStats(demo.portsOf(NAMES.indexOf(name)))
   const control = <T>(name: string, method: string, request: object) =>
     callControl<T>(`127.0.0.1:${demo.portsOf(NAMES.indexOf(name)).controlPort}`, token, method, request)
@@ -28,8 +29,13 @@ async function openDemo(testbed: Testbed, device: Device) {
     statsOf,
     control,
     status: panel.getByRole('status'),
-    press: (name: string) => panel.getByRole('button', { name }).click(),
-    select: (name: string) => panel.getByRole('combobox').selectOption({ label: name }),
+    press: (name: string | RegExp) => panel.getByRole('button', { name }).click(),
+    /** Uses the sheet of a phone, whose fault buttons have the index in `DEMO_FAULTS`. */
+    async cause(fault: DemoFault, replica = ''): Promise<void> {
+      await panel.locator('[aria-haspopup]').click()
+      await panel.getByRole('combobox').selectOption(replica)
+      await panel.getByRole('dialog').getByRole('button').nth(DEMO_FAULTS.indexOf(fault)).click()
+    },
     figure: (label: string) => panel.locator(`dt:text-is("${label}") + dd`).innerText(),
     runningReplicas: () =>
       NAMES.filter((name) => demo.processes().some(({ title }) => title === `skep ${name}`)),
@@ -67,7 +73,7 @@ test('the demo kills each replica in turn, and its page tells the truth', async 
     await expect(member(page, victim)).toHaveAttribute('data-role', 'leader')
     const pressedAtMs = Date.now()
     await press('Kill the leader')
-    await expect(status).toHaveText(`The leader, ${victim}, was killed. No acknowledged peer was lost.`)
+    await expect(status).toHaveText(`No acknowledged peer was lost. The leader, ${victim}, was killed.`)
     const shownAfterMs = Date.now() - pressedAtMs
     const leader = await figure('Leader afterward')
     const stats = (await statsOf(leader))!
@@ -92,10 +98,75 @@ test('the demo kills each replica in turn, and its page tells the truth', async 
   }
 })
 
+/**
+ * Checks every frame of the map. `layoutFaults` gets each part that is cut off or covered, and each control or
+ * replica that has moved.
+ */
+const WATCH_LAYOUT = `{
+  const faults = (window.layoutFaults = new Set())
+  const places = new Map()
+  const check = () => {
+    const parts = [...document.querySelectorAll('.health > button, [data-member], .demo-controls > button, .demo-result, .demo dl')]
+    if (parts.length !== 9) faults.add(parts.length + ' parts')
+    for (const [i, part] of document.querySelector(':modal, :active') ? [] : parts.entries()) {
+      const { left, top, right, bottom } = part.getBoundingClientRect()
+      const isSeen = (y) => part.contains(document.elementFromPoint((left + right) / 2, y))
+      if (left < 0 || right > innerWidth || !isSeen(top + 2) || !isSeen(bottom - 2)) faults.add('hidden: ' + part.textContent)
+      if (part.scrollWidth > part.clientWidth + 2) faults.add('too wide: ' + part.textContent)
+      const place = [left, top, right, bottom].map(Math.round).join()
+      if (part.matches('button, li') && (places.get(i) ?? place) !== place) faults.add('moved: ' + part.textContent)
+      places.set(i, place)
+    }
+    requestAnimationFrame(() => setTimeout(check, 50))
+  }
+  check()
+}`
+
+test('on a phone, the demo keeps its replicas, result and buttons in view and in place', async ({
+  testbed,
+}) => {
+  test.slow()
+  const { demo, page, status, press, cause, makeLeader } = await openDemo(testbed, PHONE)
+  const storageState = await page.context().storageState({ indexedDB: true })
+  const watchers: Page[] = []
+  for (const locale of ['en', 'es'])
+    for (const viewport of [PHONE.viewport, { width: 360, height: 740 }]) {
+      const url = demo.link.replace(/#.*/, '#/cluster/replicas')
+      const watcher = await testbed.openPage(url, PHONE, {
+        locale,
+        viewport,
+        storageState,
+        reducedMotion: 'reduce',
+      })
+      await expect(watcher.locator('.demo-controls')).toContainText(locale === 'en' ? 'Kill' : 'Matar')
+      await expect(watcher.locator('[data-member]')).toHaveCount(3)
+      await watcher.evaluate(WATCH_LAYOUT)
+      watchers.push(watcher)
+    }
+  for (const fault of DEMO_FAULTS) {
+    await makeLeader('r1')
+    await cause(fault)
+    await expect(status).toHaveText(/^No acknowledged peer was lost\. The leader, r1, was [^.]+\.$/)
+    await expect(member(page, 'r1')).toHaveClass(/sick/)
+    if (fault === 'kill') {
+      await cause('partition', 'r2')
+      await expect(status).toContainText('There is no quorum')
+      for (const each of watchers)
+        await expect(each.locator('.health')).toHaveAttribute('data-state', 'outage')
+      await press('Start r1')
+      await expect(status).toContainText('r1 caught up')
+    }
+    await press(/ r\d$/)
+    await expect(page.getByRole('button', { name: 'Recover' })).toBeDisabled()
+    await expect(status).toContainText('caught up')
+  }
+  for (const each of watchers) expect.soft(await each.evaluate('[...layoutFaults]')).toEqual([])
+})
+
 test('the demo shows a partition, a freeze, a lost quorum and missing peers', async ({ testbed }) => {
   test.setTimeout(400_000)
   const scene = await openDemo(testbed, PHONE)
-  const { page, status, press, select, makeLeader, statsOf } = scene
+  const { page, status, press, cause, makeLeader, statsOf } = scene
   const look = async (name: string): Promise<void> => {
     for (const [width, { viewport }] of Object.entries({ desktop: DESKTOP, phone: PHONE })) {
       await page.setViewportSize(viewport)
@@ -103,28 +174,26 @@ test('the demo shows a partition, a freeze, a lost quorum and missing peers', as
     }
   }
   await look('healthy')
-  for (const [cause, happened, recover] of [
-    ['Partition', 'cut off from the others', 'Reconnect'],
-    ['Freeze', 'frozen', 'Resume'],
+  for (const [fault, happened, recover] of [
+    ['partition', 'cut off from the others', 'Reconnect'],
+    ['freeze', 'frozen', 'Resume'],
   ] as const) {
     await makeLeader('r1')
-    await press(`${cause} the leader`)
-    await expect(status).toHaveText(`The leader, r1, was ${happened}. No acknowledged peer was lost.`)
+    await cause(fault)
+    await expect(status).toHaveText(`No acknowledged peer was lost. The leader, r1, was ${happened}.`)
     await expect(member(page, 'r1')).toHaveClass(/sick/)
     expect((await statsOf('r1'))?.serving ?? false).toBe(false)
-    await look(cause)
+    await look(fault)
     await press(`${recover} r1`)
     await expect(status).toContainText('r1 caught up')
   }
 
   for (const name of ['r0', 'r2']) {
-    await select(name)
-    await press(`Kill ${name}`)
+    await cause('kill', name)
     await expect(status).toContainText(`${name}`)
   }
   await expect(status).toContainText('There is no quorum')
   await expect(member(page, 'r1')).toHaveAttribute('data-role', 'waiting')
-  await select('Leader')
   await press('Kill the leader')
   await expect(page.getByText('cannot kill the leader, because there is none')).toBeVisible()
   await look('quorum')
@@ -136,10 +205,15 @@ test('the demo shows a partition, a freeze, a lost quorum and missing peers', as
   // The peers of a deleted swarm are really gone, so the next measurement must miss them.
   await makeLeader('r1')
   await page.getByRole('link', { name: 'Swarms' }).click()
-  await page
-    .getByRole('link', { name: /^[\da-f]{8}/ })
-    .first()
-    .click()
+  const swarms = page.getByRole('list', { name: 'Swarms' }).getByRole('link')
+  await expect(swarms.first()).toHaveText('demo.bin')
+  await swarms.first().click()
+  // A peer's first announce has no progress yet.
+  await expect(page.getByRole('list', { name: 'Peers' })).toContainText(/[^\d.][1-9]\d %/, {
+    timeout: 90_000,
+  })
+  await page.goBack()
+  await swarms.filter({ hasText: 'Lectures on Beekeeping' }).first().click()
   await expect(page.getByText('Skep load generator').first()).toBeVisible()
   const infoHash = Buffer.from(page.url().slice(-40), 'hex').toString('base64')
   const before = (await statsOf('r1'))!.peers
@@ -147,7 +221,7 @@ test('the demo shows a partition, a freeze, a lost quorum and missing peers', as
   await expect.poll(async () => (await statsOf('r1'))!.peers).toBeLessThan(before - MAX_OTHER_PEERS)
   await page.goto(page.url().replace(/#.*/, '#/cluster/replicas'))
   await press('Kill the leader')
-  await expect(status).toContainText(/Acknowledged peers that the leader does not list: [1-9]\d+/)
+  await expect(status).toContainText(/Acknowledged peers lost: [1-9]\d+/)
 
   scene.demo.child.kill('SIGTERM')
   await expect(page.getByText('There is no connection to the demo.')).toBeVisible()

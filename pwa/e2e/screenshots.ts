@@ -54,6 +54,8 @@ const SEEDED_SAMPLES = [
   ['Blender.Open.Movies.S01E01.Big.Buck.Bunny.1080p.WEB-DL.x264.mp4', 276, 'films'],
   ['debian-13.2.0-netinst.iso', 784, 'linux'],
 ] as const
+/** The size of the torrent whose swarm is shown. */
+const SWARM_MEGABYTES = SEEDED_SAMPLES[0][1]
 const DOWNLOADING_SAMPLES = [
   ['Lectures.on.Beekeeping.S02E07.Swarming.1080p.WEB-DL.x264.mp4', 374, 'films'],
   ['Map of the Pyrenees.pbf', 496, 'datasets'],
@@ -105,11 +107,13 @@ function generateAnnounces(ports: readonly number[], infoHashes: readonly string
   let ended = false
   const loop = async (): Promise<void> => {
     for (let i = 0; !ended; i++) {
-      const [port, left] = [20_000 + (i % 97), (i % 3) * 5_000_000]
+      const port = 20_000 + (i % 97)
+      const left = port % 3 === 0 ? 0 : (1 + ((port * 37) % (SWARM_MEGABYTES - 1))) * MB
+      const downloaded = SWARM_MEGABYTES * MB - left
       const hash = infoHashes[(i * i) % infoHashes.length]!
       await fetch(
         `http://127.0.0.1:${ports[i % ports.length]}/announce?info_hash=${hash.replace(/../g, '%$&')}` +
-          `&peer_id=${PEER_ID_PREFIXES[port % PEER_ID_PREFIXES.length]}${String(port).padStart(12, '0')}&port=${port}&left=${left}&compact=1`,
+          `&peer_id=${PEER_ID_PREFIXES[port % PEER_ID_PREFIXES.length]}${String(port).padStart(12, '0')}&port=${port}&left=${left}&downloaded=${downloaded}&compact=1`,
       ).catch(() => {})
       await sleep(40 + 25 * Math.sin(i / 60))
     }
@@ -218,6 +222,7 @@ const DETAILS: Record<string, readonly [Screen, (page: Page) => Promise<unknown>
   passkey: [
     'passkeys',
     async (page) => {
+      if (page.viewportSize()!.width === PHONE.viewport.width) await click(page, 'New passkey')
       await page.getByLabel('User name for a new passkey').fill(`user-${page.viewportSize()!.width}`)
       await page.keyboard.press('Enter')
       await page.getByRole('button', { name: 'Revoke' }).last().scrollIntoViewIfNeeded()

@@ -181,9 +181,11 @@ export const clusterEn = {
     peerId: 'Peer ID',
     user: 'User',
     announced: 'Announced',
+    note: 'Note',
   },
-  amountsAreFromEvents:
-    'For a peer without a passkey, the amounts are those at its start. Later announces do not update them.',
+  amountsOutdated: 'Amounts from an earlier announce',
+  swarmActions: 'Swarm actions',
+  addPasskey: 'New passkey',
   tooManyMatches: (n: number) =>
     `Only ${n} of the agent's matching torrents were looked up. Enter more of the name.`,
   noResponse: 'No response from the server of this page.',
@@ -192,6 +194,8 @@ export const clusterEn = {
   clusterMayServe: 'The cluster may still be serving clients.',
   stateIsUnknown: 'The state of the tracker is unknown.',
   agentReachesNone: 'The agent reaches no replica',
+  noRecentStatus: 'No recent status',
+  somethingIsSlow: 'The replicas, the agent or this device may be slow or stuck.',
   hasNoQuorum: (name: string) => `No quorum at ${name}, so clients fail there`,
   mayBeCutOff: 'If the others are only cut off, they may still serve clients.',
   swarmsMayBeOld: (name: string) => `the swarms here come from ${name}, and may be outdated`,

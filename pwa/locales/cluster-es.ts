@@ -235,9 +235,11 @@ export const clusterEs: ClusterMessages = {
     peerId: 'ID del par',
     user: 'Usuario',
     announced: 'Anunciado',
+    note: 'Nota',
   },
-  amountsAreFromEvents:
-    'Si un par no tiene passkey, las cantidades son las de su inicio. Los anuncios posteriores no las actualizan.',
+  amountsOutdated: 'Cantidades de un anuncio anterior',
+  swarmActions: 'Acciones del enjambre',
+  addPasskey: 'Nueva passkey',
   tooManyMatches: (n: number) =>
     `Solo se han buscado ${n} de los torrents coincidentes del agente. Escribe más del nombre.`,
   noResponse: 'El servidor de esta página no responde.',
@@ -246,6 +248,8 @@ export const clusterEs: ClusterMessages = {
   clusterMayServe: 'Puede que el clúster siga atendiendo a los clientes.',
   stateIsUnknown: 'Se desconoce el estado del tracker.',
   agentReachesNone: 'El agente no alcanza ninguna réplica',
+  noRecentStatus: 'Sin estado reciente',
+  somethingIsSlow: 'Puede que las réplicas, el agente o este dispositivo vayan lentos o estén bloqueados.',
   hasNoQuorum: (name) => `Sin quórum en ${name}: sus clientes no reciben servicio`,
   mayBeCutOff: 'Si las demás solo están aisladas, pueden seguir en servicio.',
   swarmsMayBeOld: (name) => `los enjambres proceden de ${name} y pueden estar desactualizados`,

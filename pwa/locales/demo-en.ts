@@ -7,7 +7,7 @@ function subject(name: string, wasLeader: boolean): string {
 export const demoEn = {
   title: 'Demo',
   lost: 'There is no connection to the demo. If you have stopped it, run it again and open its new link.',
-  target: 'Replica for the fault',
+  target: 'Target',
   leader: 'Leader',
   theLeader: 'the leader',
   cause: { kill: 'Kill', partition: 'Partition', freeze: 'Freeze' },
@@ -16,8 +16,10 @@ export const demoEn = {
     partition: (name: string) => `Reconnect ${name}`,
     freeze: (name: string) => `Resume ${name}`,
   },
-  invitation:
-    'Three replicas agree on every join before they respond. Kill the leader, and see what is lost.',
+  nothingToRecover: 'Recover',
+  moreFaults: 'More faults',
+  invitation: 'Kill the leader, and see what is lost.',
+  explanation: 'Three replicas agree on every peer that joins before they respond.',
   happened: {
     kill: (name: string, wasLeader: boolean) => `${subject(name, wasLeader)} was killed.`,
     partition: (name: string, wasLeader: boolean) =>
@@ -26,18 +28,18 @@ export const demoEn = {
     exit: (name: string, wasLeader: boolean) => `${subject(name, wasLeader)} has exited.`,
   },
   waiting: 'Joins are waiting.',
-  noQuorum: 'There is no quorum, so no join is acknowledged until a second replica works.',
+  counting: 'Joins work. Counting the peers.',
+  noQuorum: 'There is no quorum.',
+  needsSecondReplica: 'Joins wait for a second replica.',
   nothingLost: 'No acknowledged peer was lost.',
-  peersLost: (count: string) => `Acknowledged peers that the leader does not list: ${count}.`,
-  catchingUp: (name: string) => `Replica ${name} is catching up.`,
+  peersLost: (count: string) => `Acknowledged peers lost: ${count}.`,
+  catchingUp: (name: string) => `${name} is catching up.`,
   caughtUp: (name: string, time: string, entries: number) =>
-    `Replica ${name} caught up in ${time}, with ${entries} missed log ${entries === 1 ? 'entry' : 'entries'}.`,
-  pause: 'Pause of joins',
-  leaderAfter: 'Leader afterward',
-  peersBefore: 'Acknowledged peers before',
-  peersAfter: 'The same peers after',
+    `${name} caught up in ${time}, with ${entries} missed log ${entries === 1 ? 'entry' : 'entries'}.`,
+  figures: ['Pause of joins', 'Leader afterward', 'Acknowledged peers before', 'The same peers after'],
+  shortFigures: ['Pause', 'Leader', 'Peers before', 'Peers after'],
   generated: (count: string) =>
     `${count} peers are generated, and appear as “Skep load generator”. The agents exchange a real file.`,
   multicast: 'The multicast sidecars respond.',
-  noMulticast: 'Multicast does not work on this machine, so the sidecars are not used.',
+  noMulticast: 'The multicast sidecars have exited.',
 }

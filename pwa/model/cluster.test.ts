@@ -89,6 +89,17 @@ test('marks an unresponsive replica as lost and takes lag from the leader', () =
   )
 })
 
+test('takes the leader that the others name if its own status is late or missing', () => {
+  const members = [0, 1, 2].map((i) => makeMember(i))
+  const r0: Status = { raft: { role: 'ROLE_FOLLOWER', term: '8', leaderName: 'r2', members } }
+  const r1: Status = { raft: { role: 'ROLE_LEADER', term: '7', leaderName: 'r1', members } }
+  for (const r2 of [null, { raft: { ...r1.raft, role: 'ROLE_FOLLOWER' } } as Status])
+    assert.deepEqual(
+      instancesFromStatuses(new Map(Object.entries({ r0, r1, r2 }))).map(({ role }) => role),
+      ['follower', 'follower', 'leader'],
+    )
+})
+
 test('identifies a member by address and port, and returns null if that is ambiguous', () => {
   const at = (name: string, udpPort: number, host: string): Status => ({
     name,

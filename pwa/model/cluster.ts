@@ -110,6 +110,8 @@ export function instancesFromStatuses(
   // A stopped replica's view of the others is stale.
   const views = running.length > 0 ? running : all
   const leader = leaderOf(views)
+  // The leader's own status may be late or missing.
+  const named = latestOf(views.filter((view) => view === leader || view.raft?.leaderName))
   const members = new Map<string, MemberJson>()
   for (const replica of listed.replicas ?? []) members.set(replica.name || replica.address!, replica)
   for (const view of views) for (const member of view.raft?.members ?? []) members.set(member.name!, member)
@@ -128,7 +130,9 @@ export function instancesFromStatuses(
         .filter((other) => other.name === name && !other.self && other.lastContactMsAgo !== undefined)
         .map(({ lastContactMsAgo }) => Number(lastContactMsAgo) / 1000)
       const observed: ShardReplicaJson = listed.replicas?.find((replica) => replica.name === name) ?? member
-      const role = roleOf(status, observed, status ? status === leader : name === listed.leader)
+      const isLeader =
+        named && named === leader ? status === leader : name === (named?.raft?.leaderName ?? listed.leader)
+      const role = roleOf(status, observed, isLeader)
       const hasProblem = observed.fault || observed.diskFailing || observed.draining || status?.injectedFaults
       const announceCounts = addAnnounceCount(before?.announceCounts ?? [], status)
       const appliedIndex = status?.raft?.appliedIndex ?? observed.appliedIndex
@@ -253,9 +257,11 @@ const INACTIVE_STATES = /^STATE_(STOPPED|STARTING)$/
 
 /** A partitioned leader may still claim leadership briefly, so use the highest term. */
 function leaderOf(views: readonly Status[]): Status | undefined {
-  return views
-    .filter(({ raft }) => raft?.role === 'ROLE_LEADER')
-    .sort((a, b) => Number(b.raft?.term) - Number(a.raft?.term))[0]
+  return latestOf(views.filter(({ raft }) => raft?.role === 'ROLE_LEADER'))
+}
+
+function latestOf(views: Status[]): Status | undefined {
+  return views.sort((a, b) => Number(b.raft?.term) - Number(a.raft?.term))[0]
 }
 
 function addAnnounceCount(counts: readonly AnnounceCount[], status: Status | null): AnnounceCount[] {

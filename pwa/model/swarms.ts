@@ -45,7 +45,7 @@ export function nameSwarms(swarms: readonly ListedSwarm[], torrents: readonly Kn
       ...swarm,
       hex,
       name: row?.name || (publication?.name ?? ''),
-      sizeBytes: row?.totalBytes ?? (publication ? Number(publication.sizeBytes) : null),
+      sizeBytes: row?.totalBytes ?? (Number(publication?.sizeBytes) || null),
       hybridVersion: hashes.length === 2 ? hashes.indexOf(hex) + 1 : registeredVersion,
     }
   })

@@ -1,12 +1,17 @@
-// The controls of `skep demo` above the map: they cause and end faults, and show what the demo has measured.
+// The controls of `skep demo`: they cause and end faults, and show what the demo has measured. They are above
+// the map, or on a phone below it, where no change of state moves them.
 
-import { DEMO_FAULTS, type DemoState, type Incident } from '@skep/wire/demo.ts'
+import { DEMO_FAULTS, type DemoReplica, type DemoState, type Incident } from '@skep/wire/demo.ts'
 import { useEffect, useState } from 'preact/hooks'
+import { ChoiceField } from '../../components/forms/fields.tsx'
+import { Icon } from '../../components/icon.tsx'
 import { demoEn } from '../../locales/demo-en.ts'
 import { demoEs } from '../../locales/demo-es.ts'
 import { callDemo, watchDemo } from '../../state/demo.ts'
 import { language } from '../../state/preferences.ts'
 import { showToast } from '../../state/toast.ts'
+import { isWideScreen } from '../../state/wide-screen.ts'
+import { Sheet } from '../controls.tsx'
 import { formatNumber } from '../state/language.ts'
 import { pollWhileVisible } from '../state/poll.ts'
 import './demo.css'
@@ -23,6 +28,13 @@ function formatTime(milliseconds: number): string {
     : `${formatNumber(milliseconds / 1000, 1)} s`
 }
 
+/** Without a replica, the action applies to the leader. */
+function send(action: string, replica = ''): void {
+  callDemo('POST', replica === '' ? action : `${action}?replica=${replica}`).catch((error: Error) =>
+    showToast({ text: error.message }),
+  )
+}
+
 export function DemoPanel() {
   const t = demoMessages()
   const [state, setState] = useState<DemoState | 'connecting' | 'lost'>('connecting')
@@ -34,99 +46,143 @@ export function DemoPanel() {
     [],
   )
   return (
-    <section class="demo" aria-label={t.title} aria-busy={state === 'connecting'}>
+    <section class="demo dock" aria-label={t.title} aria-busy={state === 'connecting'}>
       {state === 'lost' && <p role="alert">{t.lost}</p>}
       {typeof state === 'object' && (
         <>
-          <Controls {...state} />
+          {isWideScreen.value && <Controls {...state} />}
           {/* The counter of the pause is outside the live region, which would otherwise never stop talking. */}
-          <p role="status">{describe(state).join(' ')}</p>
+          <Result {...state} />
           <Measurements incident={state.incident} />
-          <p class="demo-facts">
-            {[
-              t.generated(formatNumber(state.generatedPeers)),
-              ...(state.hasMulticast === null ? [] : [state.hasMulticast ? t.multicast : t.noMulticast]),
-            ].join(' ')}
-          </p>
+          {isWideScreen.value ? <Facts {...state} /> : <PhoneControls {...state} />}
         </>
       )}
     </section>
   )
 }
 
-function Controls({ replicas }: DemoState) {
+function PhoneControls(state: DemoState) {
   const t = demoMessages()
-  const [target, setTarget] = useState('')
-  const send = (action: string, replica: string): void => {
-    callDemo('POST', replica === '' ? action : `${action}?replica=${replica}`).catch((error: Error) =>
-      showToast({ text: error.message }),
-    )
-  }
+  const failed = state.replicas.find(({ fault }) => fault !== null)
   return (
     <div class="demo-controls">
-      {DEMO_FAULTS.map((fault) => (
-        <button
-          key={fault}
-          type="button"
-          class={fault === 'kill' ? 'primary' : undefined}
-          onClick={() => send(fault, target)}
-        >
-          {t.cause[fault]}
-          <span class={fault === 'kill' ? undefined : 'demo-target'}> {target || t.theLeader}</span>
-        </button>
-      ))}
-      <select aria-label={t.target} value={target} onChange={(event) => setTarget(event.currentTarget.value)}>
-        <option value="">{t.leader}</option>
-        {replicas.map(({ name }) => (
-          <option key={name}>{name}</option>
-        ))}
-      </select>
+      <button type="button" class={failed ? undefined : 'primary'} onClick={() => send('kill')}>
+        {t.cause.kill} {t.theLeader}
+      </button>
+      <button
+        type="button"
+        class={failed && 'demo-recover'}
+        disabled={!failed}
+        onClick={() => send('recover', failed!.name)}
+      >
+        {failed ? t.recover[failed.fault!](failed.name) : t.nothingToRecover}
+      </button>
+      <Sheet title={t.moreFaults} label={<Icon name="more" />} isIconOnly>
+        {(close) => (
+          <>
+            <Controls {...state} onSend={close} />
+            <Facts {...state} />
+          </>
+        )}
+      </Sheet>
+    </div>
+  )
+}
+
+function Controls({ replicas, onSend }: { replicas: readonly DemoReplica[]; onSend?: () => void }) {
+  const t = demoMessages()
+  const [target, setTarget] = useState('')
+  const button = (action: string, replica: string, text: string, className?: string) => (
+    <button
+      key={text}
+      type="button"
+      class={className}
+      onClick={() => {
+        send(action, replica)
+        onSend?.()
+      }}
+    >
+      {text}
+    </button>
+  )
+  return (
+    <div class="demo-faults">
+      <ChoiceField
+        name={t.target}
+        value={target}
+        choices={{ '': t.leader, ...Object.fromEntries(replicas.map(({ name }) => [name, name])) }}
+        onChange={setTarget}
+      />
+      {DEMO_FAULTS.map((fault) =>
+        button(
+          fault,
+          target,
+          `${t.cause[fault]} ${target || t.theLeader}`,
+          fault === 'kill' ? 'primary' : undefined,
+        ),
+      )}
       {replicas.map(
-        ({ name, fault }) =>
-          fault && (
-            <button key={name} type="button" class="demo-recover" onClick={() => send('recover', name)}>
-              {t.recover[fault](name)}
-            </button>
-          ),
+        ({ name, fault }) => fault && button('recover', name, t.recover[fault](name), 'demo-recover'),
       )}
     </div>
   )
 }
 
-/** Returns the sentences that tell what has happened. */
-function describe({ replicas, incident, catchUp }: DemoState): string[] {
+/** What the last fault has cost, and then what has happened. */
+function Result(state: DemoState) {
   const t = demoMessages()
-  if (incident === null) return [t.invitation]
-  const { fault, replica, wasLeader, outcome, peersBefore } = incident
-  const sentences = [t.happened[fault](replica, wasLeader)]
-  const hasQuorum = 2 * replicas.filter((each) => each.fault === null).length > replicas.length
-  if (!hasQuorum) sentences.push(t.noQuorum)
-  else if (outcome === null) sentences.push(t.waiting)
-  else if (outcome.peersAfter === peersBefore) sentences.push(t.nothingLost)
-  else sentences.push(t.peersLost(formatNumber(peersBefore - outcome.peersAfter)))
-  for (const { name, isCatchingUp } of replicas) if (isCatchingUp) sentences.push(t.catchingUp(name))
-  if (catchUp !== null)
-    sentences.push(t.caughtUp(catchUp.replica, formatTime(catchUp.durationMs), catchUp.entries))
-  return sentences
+  const { replicas, incident, catchUp } = state
+  const [tone, verdict] = verdictOf(state)
+  const sentences = [
+    incident ? t.happened[incident.fault](incident.replica, incident.wasLeader) : t.explanation,
+    verdict === t.noQuorum && t.needsSecondReplica,
+    ...replicas.map(({ name, isCatchingUp }) => isCatchingUp && t.catchingUp(name)),
+    catchUp && t.caughtUp(catchUp.replica, formatTime(catchUp.durationMs), catchUp.entries),
+  ]
+  return (
+    <p class="demo-result" role="status">
+      <b data-tone={tone}>{verdict}</b> {sentences.filter(Boolean).join(' ')}
+    </p>
+  )
+}
+
+function verdictOf({ replicas, incident }: DemoState): [tone: 'neutral' | 'good' | 'bad', text: string] {
+  const t = demoMessages()
+  if (incident === null) return ['neutral', t.invitation]
+  const { isPaused, outcome, peersBefore } = incident
+  if (2 * replicas.filter(({ fault }) => fault === null).length <= replicas.length) return ['bad', t.noQuorum]
+  if (outcome === null) return ['neutral', isPaused ? t.waiting : t.counting]
+  const missing = peersBefore - outcome.peersAfter
+  return missing === 0 ? ['good', t.nothingLost] : ['bad', t.peersLost(formatNumber(missing))]
 }
 
 function Measurements({ incident }: { incident: Incident | null }) {
   const t = demoMessages()
   const outcome = incident?.outcome
-  const rows = [
-    [t.pause, incident && formatTime(incident.pauseMs)],
-    [t.leaderAfter, outcome?.leader],
-    [t.peersBefore, incident && formatNumber(incident.peersBefore)],
-    [t.peersAfter, outcome && formatNumber(outcome.peersAfter)],
+  const values = [
+    incident && formatTime(incident.pauseMs),
+    outcome?.leader,
+    incident && formatNumber(incident.peersBefore),
+    outcome && formatNumber(outcome.peersAfter),
   ]
   return (
-    <dl data-empty={incident === null}>
-      {rows.map(([label, value]) => (
+    <dl>
+      {(isWideScreen.value ? t.figures : t.shortFigures).map((label, i) => (
         <div key={label}>
           <dt>{label}</dt>
-          <dd>{value ?? '–'}</dd>
+          <dd>{values[i] ?? '–'}</dd>
         </div>
       ))}
     </dl>
+  )
+}
+
+function Facts({ generatedPeers, hasMulticast }: DemoState) {
+  const t = demoMessages()
+  return (
+    <p class="demo-facts">
+      {t.generated(formatNumber(generatedPeers))}{' '}
+      {hasMulticast !== null && (hasMulticast ? t.multicast : t.noMulticast)}
+    </p>
   )
 }

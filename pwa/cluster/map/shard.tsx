@@ -12,7 +12,7 @@ import { Pulse } from './pulse.tsx'
 /** With more members, the cards are smaller, and good links have no label. */
 const MAX_MEMBERS_WITH_LABELS = 4
 /** The width of a card if there is enough space, as a fraction of the map's width. */
-const CARD_WIDTH = 0.38
+const CARD_WIDTH = 0.41
 const ENTRIES_FOR_TWO_DOTS = 4
 
 type Shard = {

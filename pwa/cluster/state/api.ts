@@ -47,6 +47,11 @@ export class CallError extends Error {
   }
 }
 
+/** The browser's own messages, such as "signal timed out", mean nothing to the user. */
+function throwNoResponse(): never {
+  throw new CallError(NO_RESPONSE, clusterMessages.value.noResponse)
+}
+
 async function postRequest(
   path: string,
   type: string,
@@ -54,8 +59,7 @@ async function postRequest(
   member: string,
   signal: AbortSignal,
 ): Promise<Response> {
-  const noResponse = () => new CallError(NO_RESPONSE, clusterMessages.value.noResponse)
-  if (!admitCall()) throw noResponse()
+  if (!admitCall()) throwNoResponse()
   const sentAtMs = Date.now()
   const hasCookies = sendsCookies()
   const response = await fetch(`${agentUrl()}${path}`, {
@@ -71,7 +75,7 @@ async function postRequest(
   }).catch(() => {
     if (signal.reason?.name === 'TimeoutError') recordTimeout(sentAtMs)
     if (!hasCookies && !signal.aborted) recordCookiesNeeded()
-    throw noResponse()
+    return throwNoResponse()
   })
   recordResponse()
   const isRejected =
@@ -90,7 +94,7 @@ async function postRequest(
 
 /**
  * Calls a method of the Cluster service. `member` names the target replica, and empty means any. Rejects with
- * `CallError`, or with the error from reading the response.
+ * `CallError`.
  */
 export function callClusterApi<M extends ControlMethod>(
   method: M,
@@ -109,7 +113,8 @@ export async function postJson<T>(
   timeoutMs = CALL_TIMEOUT_MS,
 ): Promise<T> {
   const signal = AbortSignal.timeout(timeoutMs)
-  return await (await postRequest(path, 'application/json', JSON.stringify(request), member, signal)).json()
+  const response = await postRequest(path, 'application/json', JSON.stringify(request), member, signal)
+  return await response.json().catch(throwNoResponse)
 }
 
 /**
@@ -228,7 +233,7 @@ async function* streamResponses<T>(
       bytes = bytes.subarray(5 + length)
       continue
     }
-    const { value, done } = await reader.read()
+    const { value, done } = await reader.read().catch(throwNoResponse)
     if (done) return
     const more = new Uint8Array(bytes.length + value.length)
     more.set(bytes)

@@ -24,12 +24,17 @@ export function useModal(onClose: (event: Event) => void = closeDialog) {
   return ref
 }
 
-type Props = { title: string; children: ComponentChildren; onClose?: (event: Event) => void }
+type Props = {
+  title: string
+  children: ComponentChildren
+  onClose?: (event: Event) => void
+  closedby?: 'any'
+}
 
-export function Dialog({ title, children, onClose }: Props) {
+export function Dialog({ title, children, onClose, closedby }: Props) {
   const id = useId()
   return (
-    <dialog ref={useModal(onClose)} aria-labelledby={id}>
+    <dialog ref={useModal(onClose)} aria-labelledby={id} closedby={closedby}>
       <h2 id={id}>
         <bdi>{title}</bdi>
       </h2>

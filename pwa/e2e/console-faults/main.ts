@@ -53,7 +53,7 @@ type Scenario = Record<keyof typeof pages, RegExp> & {
   check?(): Promise<unknown>
 }
 
-const LOST_R0 = /^No connection to r0\b.*r1.*r2/
+const LOST_R0 = /^No connection to r0\b/
 const WITHOUT_R0 = /^degraded.*not serving: r0/i
 const WITHOUT_R1 = /^degraded.*not serving: r1/i
 const R0_IS_ALONE = /^No quorum at r0.*may still serve/
@@ -105,7 +105,7 @@ const SCENARIOS: Record<string, Scenario> = {
     inject: () => freeze(...replicas),
     serving: [],
     app: LOST_R0,
-    agent: /^The agent reaches no replica/,
+    agent: /^(No recent status|The agent reaches no replica)/,
   },
   "the browser's packets are dropped for a minute": {
     inject: () => blockPorts(r0.httpPort, Number(new URL(agent.origin).port)),
@@ -123,7 +123,7 @@ const SCENARIOS: Record<string, Scenario> = {
       await expect(cardsOf(pages.app)).toContainText(['No connection', 'Unknown', 'Unknown'])
       await expect(pages.app.locator('.timeline-caption')).toContainText('leader unknown')
       await expect(pages.agent.locator('.timeline-caption')).toContainText(/leader r[12]/)
-      await pages.app.locator('.health').getByRole('link', { name: 'r1' }).click()
+      await (await openOtherConsoles()).first().click()
       await waitForHeadline(pages.app, WITHOUT_R0)
     },
   },
@@ -146,6 +146,7 @@ for (const [name, scenario] of Object.entries(SCENARIOS))
         await Promise.all(replicas.map(servesClients)),
         replicas.map((replica) => scenario.serving.includes(replica)),
       )
+      if (scenario.app === LOST_R0) await openOtherConsoles().then(() => pages.app.keyboard.press('Escape'))
       await scenario.check?.()
     } finally {
       await heal?.()
@@ -168,6 +169,13 @@ async function makeR0Lead(): Promise<boolean> {
   await control(r0, 'TransferLeadership', { member: r0.name }).catch(noop)
   const headlines = await Promise.all(Object.values(pages).map(headlineOf))
   return headlines.every((text) => text.includes('r0 leads'))
+}
+
+async function openOtherConsoles() {
+  await pages.app.locator('.health > button').click()
+  const links = pages.app.getByRole('dialog').getByRole('link')
+  await expect(links).toHaveText(['Open r1', 'Open r2'])
+  return links
 }
 
 function cardsOf(page: Page) {
