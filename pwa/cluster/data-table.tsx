@@ -5,7 +5,12 @@ import { widthStyle } from '../components/table/column-widths.ts'
 import { Heading } from '../components/table/heading.tsx'
 import { RESIZE_HANDLERS } from '../components/table/resize.ts'
 
-type Column<Row> = readonly [title: string, kind: 'text' | 'numeric', cell: (row: Row) => ComponentChildren]
+type Column<Row> = readonly [
+  title: string,
+  kind: 'text' | 'numeric',
+  cell: (row: Row) => ComponentChildren,
+  rem?: number,
+]
 
 type Props<Row> = {
   readonly label: string
@@ -21,8 +26,8 @@ export function DataTable<Row>({ label, columns, rows, keyOf }: Props<Row>) {
       <table aria-label={label}>
         <thead {...RESIZE_HANDLERS}>
           <tr>
-            {Object.entries(columns).map(([column, [title, kind]]) => (
-              <Heading key={column} column={column} kind={kind} rem={kind === 'text' ? 12 : 6}>
+            {Object.entries(columns).map(([column, [title, kind, , rem]]) => (
+              <Heading key={column} column={column} kind={kind} rem={rem ?? (kind === 'text' ? 12 : 6)}>
                 {title}
               </Heading>
             ))}

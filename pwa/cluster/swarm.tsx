@@ -173,7 +173,7 @@ function Peers({ peers, sizeBytes, receivedAtMs }: PeersProps) {
         rows={peers}
         keyOf={keyOf}
         columns={{
-          'peer-address': [t.columns.address, 'text', endpointOf],
+          'peer-address': [t.columns.address, 'text', endpointOf, 10],
           ...(peers.some((peer) => peer.passkeyName) && {
             'peer-user': [t.columns.user, 'text', (peer: SwarmPeer) => peer.passkeyName],
           }),
@@ -183,6 +183,7 @@ function Peers({ peers, sizeBytes, receivedAtMs }: PeersProps) {
               messages.value.columns.progress,
               'text',
               (peer: SwarmPeer) => progressOf(peer, sizeBytes),
+              10,
             ],
           }),
           'peer-left': [

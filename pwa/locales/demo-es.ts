@@ -30,7 +30,7 @@ export const demoEs: typeof demoEn = {
   },
   waiting: 'Las altas están esperando.',
   counting: 'Las altas funcionan. Contando pares.',
-  noQuorum: 'No hay cuórum.',
+  noQuorum: 'No hay quórum.',
   needsSecondReplica: 'Las altas esperan a una segunda réplica.',
   nothingLost: 'No se perdió ningún par confirmado.',
   peersLost: (count) => `Pares confirmados perdidos: ${count}.`,

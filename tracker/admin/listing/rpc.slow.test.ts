@@ -108,6 +108,7 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
       uploadedBytes: 0n,
       passkeyName: '',
       client: 'unknown',
+      amountsOutdated: false,
     })
     const peerId = Buffer.from('-PM0203-000000000000')
     await client.announce({ infoHash: peer.infoHash, peerId, port: 7010 }, { headers: from(10) })

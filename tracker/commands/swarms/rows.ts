@@ -59,7 +59,8 @@ function formatPeerLines({ peers, moreCount }: SwarmPeers): string[] {
     const { client, address, port, seeder, downloadedBytes, leftBytes, passkeyName } = peer
     const user = passkeyName === '' ? '' : `, user ${sanitizeForTerminal(passkeyName)}`
     const left = leftBytes === undefined ? 'unknown amount' : formatSize(leftBytes)
-    const details = `downloaded ${formatSize(downloadedBytes)}, ${left} left, ${sanitizeForTerminal(client)}${user}`
+    const age = peer.amountsOutdated ? ' (amounts of an earlier announce)' : ''
+    const details = `downloaded ${formatSize(downloadedBytes)}, ${left} left, ${sanitizeForTerminal(client)}${user}${age}`
     return `  ${seeder ? 'seeder ' : 'leecher'} ${endpoint(address, port).padEnd(22)} ${client === '' ? '' : details}`.trimEnd()
   })
   return moreCount === 0 ? rows : [...rows, `  and ${formatCount(moreCount, 'more peer')}`]
