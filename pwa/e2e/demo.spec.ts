@@ -126,7 +126,7 @@ test('on a phone, the demo keeps its replicas, result and buttons in view and in
   testbed,
 }) => {
   test.slow()
-  const { demo, page, status, press, cause, makeLeader } = await openDemo(testbed, PHONE)
+  const { demo, page, status, press, cause } = await openDemo(testbed, PHONE)
   const storageState = await page.context().storageState({ indexedDB: true })
   const watchers: Page[] = []
   for (const locale of ['en', 'es'])
@@ -144,21 +144,21 @@ test('on a phone, the demo keeps its replicas, result and buttons in view and in
       watchers.push(watcher)
     }
   for (const fault of DEMO_FAULTS) {
-    await makeLeader('r1')
+    await expect(page.locator('[data-role=follower], [data-role=leader]')).toHaveCount(3)
     await cause(fault)
-    await expect(status).toHaveText(/^No acknowledged peer was lost\. The leader, r1, was [^.]+\.$/)
-    await expect(member(page, 'r1')).toHaveClass(/sick/)
+    await expect(status).toHaveText(/^No acknowledged peer was lost\. The leader, r\d, was [^.]+\.$/)
+    await expect(member(page, /r\d/.exec(await status.innerText())![0])).toHaveClass(/sick/)
     if (fault === 'kill') {
-      await cause('partition', 'r2')
+      await press('Kill the leader')
       await expect(status).toContainText('There is no quorum')
       for (const each of watchers)
         await expect(each.locator('.health')).toHaveAttribute('data-state', 'outage')
-      await press('Start r1')
-      await expect(status).toContainText('r1 caught up')
+      await press(/ r\d$/)
+      await expect(status).toContainText('caught up')
     }
     await press(/ r\d$/)
     await expect(page.getByRole('button', { name: 'Recover' })).toBeDisabled()
-    await expect(status).toContainText('caught up')
+    await expect(status).toHaveText(/^(?!.*catching up).*caught up/)
   }
   for (const each of watchers) expect.soft(await each.evaluate('[...layoutFaults]')).toEqual([])
 })
