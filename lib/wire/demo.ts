@@ -47,6 +47,6 @@ export type DemoState = {
   readonly catchUp: CatchUp | null
   /** The generated peers that the tracker has acknowledged. */
   readonly generatedPeers: number
-  /** True once a sidecar has responded to a multicast request, false if they have exited, and otherwise null. */
+  /** True once a sidecar has responded by multicast, false if all have exited, and otherwise null. */
   readonly hasMulticast: boolean | null
 }

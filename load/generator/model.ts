@@ -23,7 +23,7 @@ export type PopulationShape = {
   /** Fraction of the peers that are seeders, from 0 to 1. */
   readonly seeders: number
   readonly seed: number
-  /** The time in which a leecher reports a whole download, again and again. Without it, amounts are constant. */
+  /** The time in which a leecher reports each whole download. Without it, amounts are constant. */
   readonly downloadSeconds?: number
 }
 

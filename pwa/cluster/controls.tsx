@@ -1,4 +1,4 @@
-// Parts that several cluster screens share: warnings, sheets, pages of lists, and controls that need a role.
+// Parts that several cluster screens share: warnings, pages of lists, and controls that need a role.
 
 import type { ControlMethod } from '@skep/wire/tracker/control-methods.ts'
 import type { ComponentChildren } from 'preact'
@@ -6,7 +6,6 @@ import { useState } from 'preact/hooks'
 import { DemoHint } from '../components/demo-hint.tsx'
 import { Dialog } from '../components/dialogs/dialog.tsx'
 import { Icon } from '../components/icon.tsx'
-import { lazyMessages } from '../state/lazy-messages.ts'
 import { messages } from '../state/preferences.ts'
 import { pendingConfirmation } from './state/confirmation.ts'
 import { clusterMessages } from './state/language.ts'
@@ -17,42 +16,6 @@ export function Warning({ children }: { children: ComponentChildren }) {
     <p class="note warning with-icon">
       <Icon name="trouble" /> <span>{children}</span>
     </p>
-  )
-}
-
-type SheetProps = {
-  readonly title: string
-  /** The content of the button that opens the sheet. */
-  readonly label: ComponentChildren
-  readonly isIconOnly?: boolean
-  readonly class?: string
-  readonly children: (close: () => void) => ComponentChildren
-}
-
-/** A button that opens details or rare actions at the bottom of a phone's screen. */
-export function Sheet({ title, label, isIconOnly, class: className, children }: SheetProps) {
-  const [isOpen, setOpen] = useState(false)
-  const close = () => setOpen(false)
-  return (
-    <>
-      <button
-        type="button"
-        class={isIconOnly ? 'icon-button' : className}
-        aria-label={isIconOnly ? title : undefined}
-        aria-haspopup="dialog"
-        onClick={() => setOpen(true)}
-      >
-        {label}
-      </button>
-      {isOpen && (
-        <Dialog title={title} onClose={close} closedby="any">
-          {children(close)}
-          <form method="dialog" class="actions">
-            <button type="submit">{lazyMessages.value.close}</button>
-          </form>
-        </Dialog>
-      )}
-    </>
   )
 }
 

@@ -2,6 +2,7 @@
 
 import type { PasskeyJson } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { useState } from 'preact/hooks'
+import { Sheet } from '../components/dialogs/sheet.tsx'
 import { AddField, ChoiceField } from '../components/forms/fields.tsx'
 import { Icon } from '../components/icon.tsx'
 import { Search } from '../components/search-field.tsx'
@@ -9,7 +10,7 @@ import { formatBytes, formatDate, formatDuration, formatRatio } from '../model/f
 import { base64ToHex } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
-import { Permitted, PollState, RoleHint, Sheet, usePages, Warning } from './controls.tsx'
+import { Permitted, PollState, RoleHint, usePages, Warning } from './controls.tsx'
 import { PasskeyDialog } from './passkey-dialog.tsx'
 import { Settings } from './settings.tsx'
 import { callClusterApi, changeCluster } from './state/api.ts'

@@ -3,13 +3,14 @@
 import { clientNameOf, formatPeerId } from '@skep/wire/bittorrent/peer-id.ts'
 import { useEffect, useState } from 'preact/hooks'
 import { CopyButton } from '../components/copy-button.tsx'
+import { Sheet } from '../components/dialogs/sheet.tsx'
 import { Icon } from '../components/icon.tsx'
 import { formatBytes, formatDuration, formatPercent } from '../model/format.ts'
 import { base64ToHex, hexToBase64, type ListedSwarm, nameSwarms, swarmHashesOf } from '../model/swarms.ts'
 import { language, messages } from '../state/preferences.ts'
 import { allTorrents } from '../state/store.ts'
 import { isWideScreen } from '../state/wide-screen.ts'
-import { Permitted, Sheet, usePages, Warning } from './controls.tsx'
+import { Permitted, usePages, Warning } from './controls.tsx'
 import { DataTable } from './data-table.tsx'
 import { HealthSummary } from './health.tsx'
 import { changeAccess, fetchAccessPage } from './state/access.ts'
@@ -142,7 +143,7 @@ function amount(bytes: string): string {
   return formatBytes(Number(bytes), language.value)
 }
 
-/** Returns nothing if the torrent's size or the peer's `left` is unknown, or if they contradict each other. */
+/** Returns nothing if the torrent's size or the peer's `left` is unknown, or if `left` is larger. */
 function progressOf({ seeder, leftBytes, amountsOutdated }: SwarmPeer, sizeBytes: number) {
   const share = seeder ? 1 : 1 - Number(leftBytes) / sizeBytes
   if (!(sizeBytes > 0 && share >= 0)) return null

@@ -99,8 +99,8 @@ test('the demo kills each replica in turn, and its page tells the truth', async 
 })
 
 /**
- * Checks every frame of the map. `layoutFaults` gets each part that is cut off or covered, and each control or
- * replica that has moved.
+ * Checks every frame of the map. `layoutFaults` gets each part that is cut off or covered, and each control
+ * or replica that has moved.
  */
 const WATCH_LAYOUT = `{
   const faults = (window.layoutFaults = new Set())

@@ -1,5 +1,5 @@
-// Queues what a front end replicates without waiting: timestamps, and the amounts of anonymous peers. Each item
-// in the ring is the type of a batch part, and then an item of that part (swarm/entries/entry.ts).
+// Queues what a front end replicates without waiting: timestamps, and the amounts of anonymous peers. Each
+// item in the ring is the type of a batch part, and then an item of that part (swarm/entries/entry.ts).
 
 import * as entries from '../swarm/entries/entry.ts'
 import type { Announcer } from '../swarm/queries/announce.ts'

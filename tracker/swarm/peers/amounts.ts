@@ -1,8 +1,8 @@
 // Keeps an anonymous peer's amounts (downloaded, left, uploaded) at those of its latest announce. They are
 // replicated lazily, like its timestamp. With a passkey, new amounts are committed instead.
 //
-// Under load, only the timestamp is replicated. The top bit of the stored `uploaded` then marks the amounts as
-// outdated, and passes through snapshots, backups and migrations with the peer details.
+// Under load, only the timestamp is replicated. The top bit of the stored `uploaded` then marks the amounts
+// as outdated, and passes through snapshots, backups and migrations with the peer details.
 
 import { PEER_DETAILS } from '../records/torrent.ts'
 import { HAS_PASSKEY_FLAG, HAS_PEER_DETAILS_FLAG, isSeeder, isWebPeer } from '../table/change.ts'

@@ -98,7 +98,7 @@ export class Announcer {
    * 'refresh'.
    */
   encodedPeerRefresh = 0
-  /** After 'refresh' or 'no update': true if the announce's amounts are to be replicated (peers/amounts.ts). */
+  /** After 'refresh' or 'no update': true if the amounts are to be replicated (peers/amounts.ts). */
   hasNewAmounts = false
   /** After those results: true if the peer has already announced in this time bucket. */
   isTimestampCurrent = false
