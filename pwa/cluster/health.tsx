@@ -113,7 +113,8 @@ function Headline({ state, title, shortTitle = title, lines, children }: Headlin
     <>
       {icon}
       <span class="health-line">
-        <b>{capitalize(shortTitle)}</b> {lines.length > 0 && `· ${lines.join(' · ')}`}
+        <b>{capitalize(lines.length > 0 ? shortTitle : title)}</b>{' '}
+        {lines.length > 0 && `· ${lines.join(' · ')}`}
       </span>
       <Icon name="back" />
     </>
