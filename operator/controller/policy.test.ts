@@ -6,6 +6,7 @@ import { createHmac } from 'node:crypto'
 import { test } from 'node:test'
 import { datasetSwarmId } from '@skep/wire/crypto/dataset-swarm.ts'
 import type { TorrentPolicy } from '../api/types.ts'
+import { kstatusOf } from '../plan/fixtures/kstatus.ts'
 import type { AccessListClient, ObservedAccessList } from './access-lists.ts'
 import {
   createDemoCluster,
@@ -209,6 +210,18 @@ test('a policy reports a missing cluster or leader, and can be deleted after its
   w.apiServer.delete('TorrentPolicy', 'ns', 'p', {})
   assert.equal(await reconcilePolicy(w, lists, 'ns', 'p'), null)
   assert.deepEqual(requests, [])
+})
+
+test('a policy of a hibernated cluster keeps no GitOps tool waiting, and does not claim to be applied', async () => {
+  const w = createTestContext()
+  createDemoCluster(w, { hibernated: true }, {})
+  createTorrentPolicy(w, 'p', { infoHashes: [INFO_HASH_A] })
+  await reconcilePolicy(w, fakeReplicatedAccessLists(() => []).lists, 'ns', 'p')
+  assert.equal(kstatusOf(w.apiServer.get('TorrentPolicy', 'ns', 'p')!), 'Current')
+  assert.deepEqual(
+    policyStatusOf(w, 'p').conditions!.map(({ type }) => type),
+    ['Hibernated'],
+  )
 })
 
 test('one invalid info hash invalidates the whole policy list, and the error names its location', () => {

@@ -48,7 +48,9 @@ export async function reconcilePolicy(
     cluster,
   )
 
-  const condition = nextCondition(policy, 'Ready', readyCondition, context.nowMs())
+  // As on the cluster, Hibernated replaces Ready, for which kstatus would wait.
+  const type = readyCondition.reason === 'Hibernated' ? 'Hibernated' : 'Ready'
+  const condition = nextCondition(policy, type, readyCondition, context.nowMs())
   // Only this condition tells kstatus of a failure.
   const stalled = ['Conflict', 'InvalidSpec'].includes(condition.reason)
     ? [{ ...condition, type: 'Stalled', status: 'True' }]
@@ -94,6 +96,11 @@ async function applyPolicyToCluster(
     )
   const desired = buildDesiredAccessList(policy.spec, texts)
   if (desired.kind === 'error') return notReady('InvalidSpec', desired.message)
+  if (cluster.spec.hibernated === true)
+    return {
+      readyCondition: conditionState('True', 'Hibernated', 'the list is applied when the cluster resumes'),
+      requeueAfterMs: POLICY_RESYNC_INTERVAL_MS,
+    }
   const replicas = controlApiAddressesOf(context, cluster)
   const leader = leaderOf(context, cluster)
   if (leader === undefined) return notReady('NoLeader', 'cannot update the list: the cluster has no leader')

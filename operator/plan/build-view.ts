@@ -8,7 +8,7 @@ import type { ObservedCluster, ObservedPod, ReplicaStatusReport } from '../api/o
 import { largestOddAtMost, parseDurationToMs, parseTimestampMs } from '../api/units.ts'
 import { decideOwnedObjects, recordedClusterId } from './decisions.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
-import { findPlannedSinceTimes } from './planned-work.ts'
+import { findPlannedSinceTimes, shiftsLoad } from './planned-work.ts'
 import { computeDesiredScale, type DesiredScale, withReadReplicas } from './scaling.ts'
 import type { PlannerView, RaftLeader, RaftMemberWithHealth } from './view.ts'
 
@@ -44,7 +44,7 @@ export function buildPlannerView(observed: ObservedCluster, nowMs: number): Plan
       reports: [...reports.values()],
       pods: observed.pods,
       size: observed.statefulSet?.replicasWhenNotHibernated ?? null,
-      hasPlannedWork: plannedSinceMs.size > 0,
+      hasPlannedWork: shiftsLoad(observed, plannedSinceMs),
       nowMs,
     }),
     maxSchedulableReplicas(observed, spec),

@@ -18,6 +18,7 @@ import {
   saturatedReplicasOf,
 } from './load.ts'
 import { maxSchedulableReplicas } from './multicast.ts'
+import { shiftsLoad } from './planned-work.ts'
 import {
   joinNames,
   largestGroupOnOneNode,
@@ -48,9 +49,9 @@ export function overloadCondition(v: PlannerView, fault: ConditionState | null):
 }
 
 /** True if planned work may be why replicas have become busy, and they still serve all requests. */
-function isBusyWithPlannedWork({ plannedSinceMs, reports, status }: PlannerView): boolean {
+function isBusyWithPlannedWork({ observed, plannedSinceMs, reports, status }: PlannerView): boolean {
   const wasOverloaded = status.conditions?.some(({ reason }) => reason === 'Overloaded')
-  return plannedSinceMs.size > 0 && !wasOverloaded && !reports.values().some(dropsRequests)
+  return shiftsLoad(observed, plannedSinceMs) && !wasOverloaded && !reports.values().some(dropsRequests)
 }
 
 /** A bottleneck and saturated serving threads are independent, so each gets its own remedy. */

@@ -53,6 +53,14 @@ function startDeadlineMsOf(pod: ObservedPod): number {
   return (pod.startedAtMs ?? pod.createdAtMs) + POD_RESTART_DEADLINE_MS
 }
 
+/** True if planned work shifts load. A removed pod does not, and on a dead node it may never stop. */
+export function shiftsLoad(
+  { statefulSet }: ObservedCluster,
+  plannedSinceMs: PlannerView['plannedSinceMs'],
+): boolean {
+  return plannedSinceMs.keys().some((i) => i < (statefulSet?.replicasWhenNotHibernated ?? 0))
+}
+
 /** Adds the replicas that `step` stops, unless they have already failed. */
 export function withPlannedStep(v: PlannerView, step: ReconcileStep | undefined): PlannerView {
   const stops = ({ name, ordinal }: ObservedPod): boolean =>
@@ -100,8 +108,9 @@ export function isRiskPlanned(v: PlannerView): boolean {
   )
 }
 
-/** True if planned work is in progress on this other shard, whose own conditions report its faults. */
+/** True if planned work is in progress on this other shard, and it has not reported an outage of its own. */
 export function hasPlannedWork(v: PlannerView, shard: number): boolean {
   const { status = {} } = v.observed.sharding?.shards.find(({ id }) => id === shard)?.cluster ?? {}
+  if (/^(QuorumLost|NoLeader)$/.test(readinessOf(status)?.reason ?? '')) return false
   return isStopped(status) || (status.members ?? []).some(({ plannedSince }) => plannedSince !== undefined)
 }

@@ -7,7 +7,13 @@ import type { SpecWithDefaults } from '../api/defaults.ts'
 import type { ObservedPod, ReplicaStatusReport } from '../api/observed.ts'
 import type { TrackerClusterStatus } from '../api/types.ts'
 import { formatRfc3339, largestOddAtMost, parseTimestampMs } from '../api/units.ts'
-import { type AutoscalingSpec, findBottleneck, relativeLoadOf, saturatedReplicasOf } from './load.ts'
+import {
+  type AutoscalingSpec,
+  dropsRequests,
+  findBottleneck,
+  relativeLoadOf,
+  saturatedReplicasOf,
+} from './load.ts'
 
 /** Scale down only if the remaining replicas would stay below this fraction of their target load. */
 const SCALE_DOWN_LOAD_FRACTION = 0.7
@@ -33,7 +39,7 @@ export type ScalingInputs = {
    * the status has no autoscaling state. Null if there is no StatefulSet.
    */
   readonly size: number | null
-  /** True while the operator starts, restarts or stops a replica. */
+  /** True while the operator starts, restarts or stops a replica that the cluster keeps. */
   readonly hasPlannedWork: boolean
   readonly nowMs: number
 }
@@ -83,9 +89,10 @@ export function computeDesiredScale(spec: SpecWithDefaults, inputs: ScalingInput
     replicas: current,
     autoscalingState: mayStillBeHigh ? { ...history, highSince } : history,
   }
-  // During planned work, fewer replicas carry the load and new ones are slow. That starts no period.
-  if (load === null || (inputs.hasPlannedWork && (highSince === undefined || load.ratio <= 1)))
-    return unchanged
+  // During planned work, fewer replicas carry the load and new ones are slow. That starts no period,
+  // unless they drop requests.
+  const isDemand = highSince !== undefined || inputs.reports.some(dropsRequests)
+  if (load === null || (inputs.hasPlannedWork && (!isDemand || load.ratio <= 1))) return unchanged
 
   const sizes =
     load.ratio > 1

@@ -294,6 +294,18 @@ test('no condition is green during an outage, even if the status of the failed s
   }
 })
 
+test("another shard's outage is a restart only until that shard reports a fault", () => {
+  const readyReasonWith = (reason: string) => {
+    const { cluster, ...rest } = shard(1)
+    const members = [{ name: 't-s1-2', plannedSince: '2026-01-03T12:00:00Z' }]
+    const status = { ...cluster.status, members, conditions: [{ type: 'Ready', status: 'False', reason }] }
+    const restarting = { ...rest, cluster: { ...cluster, status } as unknown as TrackerCluster }
+    const { conditions } = plan(2, [restarting], ['Active'], {}, '', healthWith({ address: 'a:1' }))
+    return conditions.find(({ type }) => type === 'Ready')!.reason
+  }
+  assert.deepEqual(['Restarting', 'QuorumLost'].map(readyReasonWith), ['Restarting', 'QuorumLost'])
+})
+
 test('a bad link between followers appears in the Ready message, and changes no condition or step', () => {
   const replicas = [
     { ...SERVING, id: '1', name: 'a', links: [{ id: '2', state: 'bad', cause: 'slow' }] },
