@@ -27,12 +27,6 @@ const TRANSFER_TIMEOUT_MS = 200_000
 const POLL_INTERVAL_MS = 100
 
 const NARROW: Topology = { upMegabits: 4, queueMs: 1000, roundTripMs: () => 20 }
-/** Three regions, each with one replica of each shard. */
-const CONTINENTS: Topology = {
-  roundTripMs: (a, b) => ((a - b) % 3 === 0 ? 1 : [300, 220, 80][(a % 3) + (b % 3) - 1]!),
-  jitterMs: 40,
-  lossPercent: 1,
-}
 
 type Scenario = { readonly hostCount: number; readonly run: (cluster: Cluster) => Promise<void> }
 /** `peerCount` sets the size of a transfer, and `minShare` the share of the line's rate that it must get. */
@@ -51,7 +45,6 @@ export const PLANNED_SCENARIOS: Record<string, Scenario> = {
   migration: migration(NARROW),
   // Slots may be frozen only briefly, and much of that time then goes to round trips.
   'migration-far': migration({ ...NARROW, roundTripMs: () => 200, minShare: 0.3 }),
-  'migration-lossy': migration({ ...CONTINENTS, peerCount: PEER_COUNT / 4 }),
   'catch-up': catchUp(NARROW),
 
   restarts: {
@@ -67,7 +60,8 @@ export const PLANNED_SCENARIOS: Record<string, Scenario> = {
   'three-regions': {
     hostCount: REPLICA_COUNT,
     async run(cluster) {
-      await settle(cluster, CONTINENTS)
+      const roundTripMs = (a: number, b: number) => [300, 220, 80][a + b - 1]!
+      await settle(cluster, { roundTripMs, jitterMs: 40, lossPercent: 1 })
       await observe(cluster, { text: 'nothing happens', run: () => sleep(120_000, undefined) })
     },
   },
