@@ -1479,8 +1479,11 @@ spec:
             - rule: "!has(self.spec.backup) || self.metadata.name.size() <= 45"
               message: "spec.backup requires a name of at most 45 characters: create a TrackerBackup instead"
               fieldPath: .spec.backup
-            - rule: "!has(self.spec.backup) || !has(self.spec.passkeys) || self.spec.passkeys == 'off' ||
-                has(self.spec.backup.withCredentials)"
+            - rule: "!(has(self.spec.backup) && has(self.spec.passkeys) && self.spec.passkeys != 'off') ||
+                has(self.spec.backup.withCredentials) || (oldSelf.hasValue() &&
+                has(oldSelf.value().spec.backup) && has(oldSelf.value().spec.passkeys) &&
+                oldSelf.value().spec.passkeys != 'off')"
+              optionalOldSelf: true
               message: "spec.passkeys requires spec.backup.withCredentials: true puts their secrets in the backups, and with
                 false a restore invalidates every passkey"
               fieldPath: .spec.backup

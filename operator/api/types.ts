@@ -81,11 +81,17 @@ const CLUSTER_SCHEMA = withCelRules(
   },
   {
     // The operator does not check this, because it would then stop managing the cluster.
-    rule: "!has(self.spec.backup) || !has(self.spec.passkeys) || self.spec.passkeys == 'off' || has(self.spec.backup.withCredentials)",
+    // A rollback to a revision of 0.9.0 removes the field, so a cluster that had both is exempt.
+    rule: `!(${backsUpPasskeysCel('self')}) || has(self.spec.backup.withCredentials) || (oldSelf.hasValue() && ${backsUpPasskeysCel('oldSelf.value()')})`,
+    optionalOldSelf: true,
     message: `spec.passkeys requires spec.backup.withCredentials: ${CREDENTIALS_CHOICE}`,
     fieldPath: '.spec.backup',
   },
 )
+
+function backsUpPasskeysCel(cluster: string): string {
+  return `has(${cluster}.spec.backup) && has(${cluster}.spec.passkeys) && ${cluster}.spec.passkeys != 'off'`
+}
 
 const CLUSTER_NAME_FIELD = requiredField(
   immutableField(objectNameSchema('TrackerCluster'), 'spec.clusterName'),

@@ -40,13 +40,13 @@ describe('a real API server', async () => {
   })
   after(() => server?.stop())
 
-  test('passkeys require a choice of credentials, unless release 0.9.0 has stored its default', async () => {
-    const apply = (name: string, replicas: number) =>
+  test('passkeys require a choice of credentials, unless release 0.9.0 has stored its default or is restored', async () => {
+    const apply = (name: string, replicas: number, choice = '') =>
       describeResult(
         server.request(
           'PATCH',
           `/apis/skep.dev/v1alpha1/namespaces/default/trackerclusters/${name}?fieldManager=test`,
-          `apiVersion: skep.dev/v1alpha1\nkind: TrackerCluster\nmetadata: {name: ${name}}\nspec: {replicas: ${replicas}, passkeys: required, backup: {schedule: '@midnight'}}`,
+          `apiVersion: skep.dev/v1alpha1\nkind: TrackerCluster\nmetadata: {name: ${name}}\nspec: {replicas: ${replicas}, passkeys: required, backup: {schedule: '@midnight'${choice}}}`,
           'application/apply-patch+yaml',
         ),
       )
@@ -66,6 +66,8 @@ describe('a real API server', async () => {
     await until('it is gone', 30_000, async () =>
       /requires .*withCredentials/.test(await apply(`site${count++}`, 3)),
     )
+    assert.equal(await apply('old-site', 5), 'taken')
+    assert.equal(await apply('old-site', 5, ', withCredentials: true'), 'taken')
     assert.equal(await apply('old-site', 5), 'taken')
   })
 
