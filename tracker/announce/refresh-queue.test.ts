@@ -3,8 +3,11 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { findBatchFormatError } from '../replica-thread/batch-section.ts'
-import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
+import { hashPeerId, identityTagForPasskey } from '../swarm/accounting/announce.ts'
+import { BatchWriter, batchEntry, PART_TYPE_REFRESHES_WITHOUT_AMOUNTS } from '../swarm/entries/entry.ts'
+import { encodePeerRefresh } from '../swarm/entries/refreshes.ts'
 import { bootstrappedTable } from '../swarm/fixtures/bootstrap.ts'
+import { passkeyDetailOffset } from '../swarm/peers/passkey-detail.ts'
 import { SwarmPeersReader } from '../swarm/queries/peers-row.ts'
 import { PEER_DETAILS } from '../swarm/records/torrent.ts'
 import * as change from '../swarm/table/change.ts'
@@ -139,4 +142,21 @@ test('logs no amounts before their cluster version, and lists them as outdated',
   refresh(recordOf(1, 30))
   assert.equal(ring.readableCount(), 0)
   assert.deepEqual(list(), ['0 100 0 outdated'])
+})
+
+test("never marks the amounts of a passkey's peer, which the accounting reads", () => {
+  const { commit, flush, list, ring, store } = setUp()
+  commit(recordOf(1, 30))
+  // An anonymous peer's refresh can arrive after a passkey's client has taken its endpoint.
+  const { peers4 } = store
+  peers4.setLookupEndpoint(recordOf(1, 30), offsets.address, change.networkPortOf(recordOf(1, 30)[0]!))
+  const unit = store.findPeer(store.findTorrentOffset(new Int32Array(5), 0), false, false)
+  peers4.setDetail(unit, passkeyDetailOffset(false), 7)
+  peers4.setIdentityTag(unit, identityTagForPasskey(hashPeerId(recordOf(1, 30), offsets.peerId), 7))
+  ring.push(PART_TYPE_REFRESHES_WITHOUT_AMOUNTS)
+  ring.push(encodePeerRefresh(peers4, unit))
+  ring.publishToConsumer()
+  flush()
+  assert.equal(store.readCounter('refreshes'), 1)
+  assert.deepEqual(list(), ['30 70 0'])
 })

@@ -92,13 +92,17 @@ export function sessionPeersOf(
 
 /** Returns the client of the peer `unit` in the torrent `k`, or null without a passkey or peer details. */
 export function clientOfPeer(store: Store, k: number, family: PeerSetPool, unit: number): Client | null {
+  const owner = ownerOfPeer(family, unit)
+  return owner && { ...owner, infoHash: store.torrentAt(k).infoHash }
+}
+
+/** Like `clientOfPeer`, for a caller that does not know the torrent. */
+export function ownerOfPeer(family: PeerSetPool, unit: number): Omit<Client, 'infoHash'> | null {
   if (!family.hasDetails) return null
   const passkey = family.detailOf(unit, passkeyDetailOffset(false))
   const peerIdHash = hashPeerId(family.peerDetailWords, unit * PEER_DETAILS.wordCount)
   // The number may be the `key` of an anonymous client.
-  return family.identityTagOf(unit) === identityTagForPasskey(peerIdHash, passkey)
-    ? { passkey, infoHash: store.torrentAt(k).infoHash, peerIdHash }
-    : null
+  return family.identityTagOf(unit) === identityTagForPasskey(peerIdHash, passkey) ? { passkey, peerIdHash } : null
 }
 
 function tagOf({ peerIdHash, passkey }: Session): number {

@@ -37,7 +37,7 @@ import {
 import { makeRoom, peerPagesFor, TABLE_PARTS } from './hidden-swarms.ts'
 import { hasPeerId, isOldEndpointOfClient } from './identity.ts'
 import { passkeyDetailOffset, writePasskeyDetail } from './passkey-detail.ts'
-import { clientOfPeer, sessionPeersOf } from './passkey-peers.ts'
+import { clientOfPeer, ownerOfPeer, sessionPeersOf } from './passkey-peers.ts'
 import { isAddressShared } from './shared-address.ts'
 import { allocateOwnerBit, ownerBitOf } from './socket-owners.ts'
 import { addTorrentToIndex, removeTorrentFromIndex } from './torrent-index.ts'
@@ -445,7 +445,8 @@ export class TableWriter {
       return
     }
     family.setTimeBucket(unit, this.store.currentTimeBucket)
-    if (lacksAmounts) markAmountsOutdated(family, unit)
+    // A passkey's client may have taken the position, and its presence lines repeat the stored amounts.
+    if (lacksAmounts && ownerOfPeer(family, unit) === null) markAmountsOutdated(family, unit)
     this.store.incrementCounter('refreshes')
   }
 
@@ -467,7 +468,7 @@ export class TableWriter {
     if (!isClient) return
     const hasPasskey = isWebPeer(words[at]!)
       ? family.detailOf(unit, passkeyDetailOffset(true)) !== 0
-      : clientOfPeer(s, k, family, unit) !== null
+      : ownerOfPeer(family, unit) !== null
     this.beginSwarmWrite(k)
     family.setTimeBucket(unit, s.currentTimeBucket)
     if (!hasPasskey) writeAmounts(family, unit, words[at]!, words, body + PEER_ID)
