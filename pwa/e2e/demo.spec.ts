@@ -127,17 +127,15 @@ test('on a phone, the demo keeps its replicas, result and buttons in view and in
 }) => {
   test.slow()
   const { demo, page, status, press, cause } = await openDemo(testbed, PHONE)
+  // Without a GPU, animations and each further page take CPU time from the demo.
+  await page.emulateMedia({ reducedMotion: 'reduce' })
   const storageState = await page.context().storageState({ indexedDB: true })
+  const url = demo.link.replace(/#.*/, '#/cluster/replicas')
   const watchers: Page[] = []
   for (const locale of ['en', 'es'])
     for (const viewport of [PHONE.viewport, { width: 360, height: 740 }]) {
-      const url = demo.link.replace(/#.*/, '#/cluster/replicas')
-      const watcher = await testbed.openPage(url, PHONE, {
-        locale,
-        viewport,
-        storageState,
-        reducedMotion: 'reduce',
-      })
+      const options = { locale, viewport, storageState, reducedMotion: 'reduce' } as const
+      const watcher = watchers.length === 0 ? page : await testbed.openPage(url, PHONE, options)
       await expect(watcher.locator('.demo-controls')).toContainText(locale === 'en' ? 'Kill' : 'Matar')
       await expect(watcher.locator('[data-member]')).toHaveCount(3)
       await watcher.evaluate(WATCH_LAYOUT)
