@@ -178,7 +178,7 @@ function Peers({ peers, sizeBytes, receivedAtMs }: PeersProps) {
           ...(peers.some((peer) => peer.passkeyName) && {
             'peer-user': [t.columns.user, 'text', (peer: SwarmPeer) => peer.passkeyName],
           }),
-          'peer-client': [t.columns.client, 'text', clientOf],
+          'peer-client': [t.columns.client, 'text', clientOf, 10],
           ...(sizeBytes > 0 && {
             'peer-progress': [
               messages.value.columns.progress,
