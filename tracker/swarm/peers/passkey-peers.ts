@@ -102,7 +102,9 @@ export function ownerOfPeer(family: PeerSetPool, unit: number): Omit<Client, 'in
   const passkey = family.detailOf(unit, passkeyDetailOffset(false))
   const peerIdHash = hashPeerId(family.peerDetailWords, unit * PEER_DETAILS.wordCount)
   // The number may be the `key` of an anonymous client.
-  return family.identityTagOf(unit) === identityTagForPasskey(peerIdHash, passkey) ? { passkey, peerIdHash } : null
+  return family.identityTagOf(unit) === identityTagForPasskey(peerIdHash, passkey)
+    ? { passkey, peerIdHash }
+    : null
 }
 
 function tagOf({ peerIdHash, passkey }: Session): number {
