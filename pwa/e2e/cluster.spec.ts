@@ -350,7 +350,7 @@ test('shows a stopped single replica, and new links name its new ports', async (
   await page.getByLabel('HTTP port').fill(String(http))
   await page.getByRole('button', { name: 'Save' }).click()
   await expect(page.getByText('Saved')).toBeVisible()
-  await page.getByRole('button', { name: 'Start' }).click()
+  await page.getByRole('button', { name: 'Start', exact: true }).click()
   await expect.poll(() => linkOfNewTorrent(agent)).toContain(`:${udp}/announce`)
   await expect(page.getByText(/is the only replica/)).toBeVisible()
 })

@@ -207,9 +207,8 @@ test('the demo shows a partition, a freeze, a lost quorum and missing peers', as
   await expect(swarms.first()).toHaveText('demo.bin')
   await swarms.first().click()
   // A peer's first announce has no progress yet.
-  await expect(page.getByRole('list', { name: 'Peers' })).toContainText(/[^\d.][1-9]\d %/, {
-    timeout: 90_000,
-  })
+  const progress = page.getByRole('list', { name: 'Peers' }).getByText(/^[1-9]\d %$/)
+  await expect(progress.first()).toBeVisible({ timeout: 90_000 })
   await page.goBack()
   await swarms.filter({ hasText: 'Lectures on Beekeeping' }).first().click()
   await expect(page.getByText('Skep load generator').first()).toBeVisible()
