@@ -6,6 +6,7 @@ import * as fs from 'node:fs'
 import { join } from 'node:path'
 import { describe, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { awaitFileClock } from '../storage/fs/file-state.ts'
 import { editState, readStateText } from '../storage/sim/state.ts'
 import {
   assertReportedKeptFiles,
@@ -314,6 +315,7 @@ describe('remove --data', CONCURRENT_TEST_OPTIONS, () => {
       await f.addAndCheck(torrent, state === 'unchecked' ? { start: 'paused' } : {})
       if (state === 'begun') await f.fetchFromSeeder(torrent, 1)
       if (state !== 'running') await f.runAndWaitForCheck('pause', torrent)
+      await awaitFileClock()
       f.writeFiles({ copy: torrent.data })
       fs.renameSync(f.downloadPath('copy'), f.downloadPath(torrent.name))
       assertReportedKeptFiles(await f.removeWithData(torrent, { adopted: true }), { 'film.mkv': 'adopted' })

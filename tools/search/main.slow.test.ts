@@ -19,7 +19,7 @@ function search(...args: string[]) {
 test('a planted bug fails the search, and its recorded command replays the failure', () => {
   using folder = mkdtempDisposableSync(join(tmpdir(), 'skep-search-'))
   const log = join(folder.path, 'failures.log')
-  const { status, stdout } = search('session --canary stops-to-move', 'session', '--seeds', '1', '--log', log)
+  const { status, stdout } = search('session --canary stops-to-move', 'dht', '--seeds', '1', '--log', log)
   assert.equal(status, 1)
   assert.match(stdout, /^search: 1 passed, 1 failed\n$/m)
   const [, args, violation] = /^FAILED +npm run sim -- (.*?) +# (.*)/m.exec(readFileSync(log, 'utf8'))!
@@ -29,9 +29,9 @@ test('a planted bug fails the search, and its recorded command replays the failu
 })
 
 test('the search fails if a simulator makes no run', () => {
-  const { status, stdout } = search('session', '--minutes', '0')
+  const { status, stdout } = search('dht', '--minutes', '0')
   assert.equal(status, 1)
-  assert.match(stdout, /session made no run.*\nsearch: 0 passed, 1 failed\n$/)
+  assert.match(stdout, /dht made no run.*\nsearch: 0 passed, 1 failed\n$/)
 })
 
 test('an unknown simulator or option is a usage error', () => {

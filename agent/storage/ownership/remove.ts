@@ -2,7 +2,7 @@
 
 import { dirname, join } from 'node:path'
 import type { KeptFile } from '@skep/wire/agent/control.ts'
-import { realpath } from '../fs/calls.ts'
+import { lstat, realpath } from '../fs/calls.ts'
 import { directoryIdOf, type FileState, leadsThroughLink } from '../fs/file-state.ts'
 import { type FileLocation, isWritableRole } from '../guard/ledger.ts'
 import { deletePartsFile, TorrentPathManager } from '../guard/paths.ts'
@@ -26,6 +26,8 @@ export type DeleteOptions = Pick<PrepareFilesOptions, 'customPaths' | 'contentLa
    * Also delete files that the agent did not create, if the torrent has used them and they pass their hashes.
    */
   readonly includePreexistingFiles: boolean
+  /** When the torrent was added, as Unix time in milliseconds. */
+  readonly addedAt?: number
 }
 
 /**
@@ -60,6 +62,14 @@ export async function deleteFiles(
     // A link in or in place of such a directory shows that the user has moved the files.
     wasCreated: ledger.directories.has(join(record.root, firstPathComponent(record.path))),
   })
+  // A torrent that was added paused has had no check, and uses the files that were there. Moving a file or its
+  // folder into place changes a ctime.
+  const wasAddedWith = async ({ root, path }: FileLocation, { ctimeNs }: FileState): Promise<boolean> => {
+    const addedAtNs = BigInt(Math.floor(options.addedAt ?? 0) + 1) * 1_000_000n
+    if (ledger.hasFinalPaths || ctimeNs > addedAtNs) return false
+    const top = await lstat(join(root, firstPathComponent(path)), { bigint: true }).catch(() => null)
+    return top !== null && top.ctimeNs <= addedAtNs
+  }
   const checkedDirectories = new Map<string, Awaited<ReturnType<typeof checkDirectory>>>()
   for (const [file, state] of inspection.fileStats.entries()) {
     if (state === null || file === ledger.partsFileIndex) continue
@@ -76,7 +86,12 @@ export async function deleteFiles(
     else if (published) kept.push({ path, reason: 'published' })
     else if (!created && !ownsTarget && !(isExplicit && isVerified))
       kept.push({ path, reason: record.role === 'created' || isExplicit ? 'modified' : 'adopted' })
-    else if (!created && !ownsTarget && isNewToTorrent(data, inspection, file))
+    else if (
+      !created &&
+      !ownsTarget &&
+      isNewToTorrent(data, inspection, file) &&
+      !(await wasAddedWith(record, state))
+    )
       kept.push({ path, reason: 'adopted' })
     else if (!directory.isAllowed) kept.push({ path, reason: 'outside' })
     else if (directory.hasSymlink && !(created && isExplicit && !directory.wasCreated))
