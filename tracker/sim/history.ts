@@ -285,8 +285,12 @@ export class ReferenceModel {
   private applyChange(c: DecodedPeerChange): void {
     const swarm = String(c.infoHashFirstWord)
     const { completed } = this.swarmModel.swarmCounts(swarm)
-    if (c.isStoppedEvent) this.swarmModel.removePeer(swarm, c.peerAddressKey, c.isIpv6, c.peerIdentityTag)
-    else
+    if (c.isStoppedEvent) {
+      // A passkey's late `stopped` does not remove the client that has taken its endpoint since.
+      const holder = this.swarmModel.swarms.get(swarm)?.peers.get(c.peerAddressKey)
+      if (c.reportedTotals === null || holder === undefined || holder.identityTag === c.peerIdentityTag)
+        this.swarmModel.removePeer(swarm, c.peerAddressKey, c.isIpv6, c.peerIdentityTag)
+    } else
       this.swarmModel.putPeer(
         swarm,
         c.peerAddressKey,
