@@ -62,8 +62,8 @@ export async function deleteFiles(
     // A link in or in place of such a directory shows that the user has moved the files.
     wasCreated: ledger.directories.has(join(record.root, firstPathComponent(record.path))),
   })
-  // A torrent that was added paused has had no check, and uses the files that were there. Moving a file or its
-  // folder into place changes a ctime.
+  // A torrent that was added paused has had no check, and uses the files that were there. Moving a file or
+  // its folder into place changes a ctime.
   const wasAddedWith = async ({ root, path }: FileLocation, { ctimeNs }: FileState): Promise<boolean> => {
     const addedAtNs = BigInt(Math.floor(options.addedAt ?? 0) + 1) * 1_000_000n
     if (ledger.hasFinalPaths || ctimeNs > addedAtNs) return false
