@@ -18,6 +18,7 @@ import {
   skipSuite,
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
+import { FROM_OPTION } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { openTarget } from './cluster/target.ts'
 import { writeDiagnostics } from './diagnostics.ts'
@@ -129,7 +130,7 @@ const SCENARIOS: readonly Scenario[] = [
   uninstallScenario,
 ]
 
-/** Scenarios that need the image of the next release. */
+/** Scenarios that need the image of another release. */
 const UPGRADE_SCENARIOS: readonly Scenario[] = [upgradeScenario, rollbackScenario]
 
 const EVENT_TABLE_HEADER = [
@@ -152,6 +153,7 @@ type Options = {
   json?: string
   image?: string
   nextImage?: string
+  from?: string
 }
 
 const command = suiteCommand(
@@ -164,11 +166,12 @@ const command = suiteCommand(
   .option('--timeout-factor <n>', 'Multiply all timeouts, for a busy machine.', numberRangeParser(1, 20), 1)
   .option('--image <repository:tag>', 'Image that an external cluster can pull. kind does not need it.')
   .option('--next-image <repository:tag>', 'Second image for rollouts on an external cluster.')
+  .option(...FROM_OPTION)
   .option('--json <file>', 'Write the measured events to this file.')
   .addOption(seedOption())
 
 const { folder, options } = await enterSuite<Options>(command)
-const { seed, nodes, state, image, nextImage } = options
+const { seed, nodes, state, image, nextImage, from } = options
 const keep = options.keep === true || state !== undefined
 setTimeoutFactor(options.timeoutFactor)
 const offersAll = options.full || HAS_NAME_PATTERN
@@ -176,7 +179,16 @@ let context: ScenarioContext
 let sharedCluster: 'none' | 'incomplete' | 'created' = 'none'
 
 async function openCluster(): Promise<void> {
-  const target = await openTarget({ nodes, keep, state, image, nextImage, buildsNext: offersAll, print })
+  const target = await openTarget({
+    nodes,
+    keep,
+    state,
+    image,
+    nextImage,
+    from,
+    buildsNext: offersAll,
+    print,
+  })
   if ('missing' in target) skipSuite('kubernetes', target.missing)
   context = { target, random: new Random(seed), print, rows: [], externalClients: undefined, scenario: '' }
 }

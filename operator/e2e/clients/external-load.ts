@@ -6,12 +6,17 @@ import { createInterface } from 'node:readline'
 import { parseArgs } from 'node:util'
 import { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
+import { SiteUsers, type UploadBounds } from '@skep/testing/harness/cluster/site-users.ts'
 import { STALENESS_BOUND_MS, Users, type UsersReport } from '@skep/testing/harness/cluster/users.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { startBalancer } from './balancer.ts'
 
 export type Command = { readonly do: 'mark' | 'report' | 'check' | 'forget' | 'stop' }
-export type Report = UsersReport & { readonly ready: readonly { pod: string; node: string }[] }
+export type Report = UsersReport & {
+  readonly ready: readonly { pod: string; node: string }[]
+  /** What the users of a private site have reported. */
+  readonly uploads: UploadBounds | undefined
+}
 
 const TORRENT_COUNT = 600
 
@@ -29,17 +34,19 @@ async function main(): Promise<void> {
       addresses: { type: 'string', default: '127.0.0.1' },
       rate: { type: 'string', default: '200' },
       seed: { type: 'string', default: '1' },
+      passkeys: { type: 'string', default: 'off' },
     },
   })
   const seed = Number(values.seed)
   const client = new ClusterClient(new History(TORRENT_COUNT, STALENESS_BOUND_MS), seed, isPodAddress)
+  if (values.passkeys === 'on') client.site = new SiteUsers()
   await client.open(values.addresses.split(','))
   const balancer = await startBalancer(values.kubectl, values.namespace, values.service)
   const users = new Users(client, () => balancer.targets(), new Random(seed), Number(values.rate))
   users.start()
   users.startMeasurement()
   const printReport = (report: UsersReport): void => {
-    const whole: Report = { ...report, ready: balancer.ready() }
+    const whole: Report = { ...report, ready: balancer.ready(), uploads: client.site?.uploads }
     process.stdout.write(`${JSON.stringify(whole)}\n`)
   }
   for await (const line of createInterface({ input: process.stdin })) {

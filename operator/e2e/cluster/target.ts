@@ -11,8 +11,9 @@ import { type Api, openApi } from '@skep/testing/harness/kube/api.ts'
 import { type Lab, labAt, startLab } from '@skep/testing/harness/kube/lab.ts'
 import { buildServers } from '@skep/testing/harness/kube/servers.ts'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
-import { THIS_TREE } from '@skep/testing/harness/release.ts'
+import { THIS_TREE, type Tree, treeAt } from '@skep/testing/harness/release.ts'
 import { buildNextReleaseBundle, NEXT_RELEASE_VERSION } from '@skep/testing/harness/upgrade/next-release.ts'
+import { finalClusterVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import { findKubeTools } from '@skep/testing/tools/kube.ts'
 import { buildImage, type ImageOptions } from '../../../tools/release/image.ts'
 import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
@@ -24,8 +25,8 @@ export type Images = {
   readonly tag: string
   /** Tag of the same image labeled as a newer version, or undefined if there is none. */
   readonly next: string | undefined
-  /** Tag of this tree built as the next release, with a higher cluster version, if that image was built. */
-  readonly nextRelease?: string
+  /** The releases of the upgrade scenarios, if their images were built. Each tag is the tree's version. */
+  readonly upgrade?: { readonly older: Tree; readonly newer: Tree; readonly clusterVersion: number }
 }
 
 export type Target = {
@@ -35,8 +36,8 @@ export type Target = {
   readonly env: NodeJS.ProcessEnv
   kubectl(args: readonly string[], options?: { input?: string; timeoutMs?: number }): Promise<CommandResult>
   helm(args: readonly string[], options?: { major?: 3 | 4; timeoutMs?: number }): Promise<CommandResult>
-  /** Starts simulated users of this Service on an external host. */
-  users(namespace: string, service: string, seed: number): Promise<ExternalClients>
+  /** Starts simulated users of this Service on an external host. With passkeys, they are `SiteUsers`. */
+  users(namespace: string, service: string, seed: number, passkeys?: 'on' | 'off'): Promise<ExternalClients>
 }
 
 export type TargetOptions = {
@@ -47,6 +48,8 @@ export type TargetOptions = {
   /** For an external cluster: an image that it can pull, as repository:tag. */
   readonly image: string | undefined
   readonly nextImage: string | undefined
+  /** A checkout of the release from which the upgrade scenarios start. */
+  readonly from: string | undefined
   /** False if no scenario needs `Images.next`. Each image must be built, and then unpacked on every node. */
   readonly buildsNext: boolean
   readonly print: (line: string) => void
@@ -104,12 +107,13 @@ async function openLab(options: TargetOptions): Promise<Target | { missing: stri
     env,
     api: await openApi(lab.inside, env),
     ...createToolRunners(lab.inside, env, { 3: helm3, 4: helm4 }, kubectl),
-    users: async (namespace, service, seed) =>
+    users: async (namespace, service, seed, passkeys = 'off') =>
       startExternalClients(lab.outside, env, {
         kubectl,
         namespace,
         service,
         seed: String(seed),
+        passkeys,
         addresses: lab.outsideAddresses.join(','),
       }),
   }
@@ -133,12 +137,13 @@ async function openExternalCluster(options: TargetOptions): Promise<Target | { m
     env,
     api,
     ...createToolRunners([], env, { 3: helm3, 4: helm4 }, kubectl),
-    users: async (namespace, service, seed) =>
+    users: async (namespace, service, seed, passkeys = 'off') =>
       startExternalClients([], env, {
         kubectl,
         namespace,
         service,
         seed: String(seed),
+        passkeys,
         addresses: await localAddressTowardsCluster(api),
       }),
   }
@@ -173,25 +178,43 @@ async function externalImages(options: TargetOptions, env: NodeJS.ProcessEnv): P
   }
 }
 
-/** Builds and loads this tree's images and the image of the next release. */
+/** Builds and loads this tree's images and the image of the other release in upgrades. */
 async function buildAndLoadImages(
   folder: string,
-  { buildsNext }: TargetOptions,
+  { buildsNext, from }: TargetOptions,
   load: (archive: string) => Promise<void>,
 ): Promise<Images> {
-  const add = async (version: string, bundle?: ImageOptions['bundle']): Promise<string> => {
+  const add = async (version: string, build: (options: ImageOptions) => Promise<unknown> = buildImage) => {
     const output = join(folder, `${version}.tar`)
-    await buildImage({ output, name: `${IMAGE_REPOSITORY}:${version}`, version, bundle })
+    await build({ output, name: `${IMAGE_REPOSITORY}:${version}`, version })
     await load(output)
     rmSync(output)
     return version
   }
+  const older = from === undefined ? THIS_TREE : treeAt(from)
+  const newer = from === undefined ? { ...THIS_TREE, version: NEXT_RELEASE_VERSION } : THIS_TREE
+  if (from === undefined)
+    await add(newer.version, (options) => buildImage({ ...options, bundle: buildNextReleaseBundle() }))
+  else await add(older.version, (options) => buildImageOf(older, options))
   return {
     repository: IMAGE_REPOSITORY,
     tag: await add(THIS_TREE.version),
     next: buildsNext ? await add(NEXT_PATCH_VERSION) : undefined,
-    nextRelease: await add(NEXT_RELEASE_VERSION, buildNextReleaseBundle()),
+    upgrade: { older, newer, clusterVersion: finalClusterVersion(from) },
   }
+}
+
+/** Builds the image of another checkout, with that checkout's builder. */
+async function buildImageOf({ root, node }: Tree, { output, name }: ImageOptions): Promise<void> {
+  const done = await runProgram([
+    node,
+    join(root, 'tools/release/image.ts'),
+    '--output',
+    output,
+    '--name',
+    name,
+  ])
+  if (done.code !== 0) throw new Error(`cannot build the image of ${root}: ${done.err.trim()}`)
 }
 
 /** Returns the local address on the route to the nodes. The tracker sees this address unless there is NAT. */

@@ -1,11 +1,13 @@
-// Upgrade scenarios, all under client load: from this tree to its next-release build, rollback with Helm,
-// and a rollout between two tags of this tree's image. The running version is read from the pod specs, not
-// from what the replicas report.
+// Upgrade scenarios, all under client load: a private site's upgrade and rollback with Helm, and a rollout
+// between two tags of this tree's image. The running version is read from the pod specs, not from what the
+// replicas report.
 
+import assert from 'node:assert/strict'
+import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '@skep/tracker/sim/next-version.ts'
-import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
-import type { ExternalClients } from '../clients/external-process.ts'
+import { SITE_USERS_CSV, totalsProblem } from '@skep/testing/harness/cluster/site-users.ts'
+import type { Tree } from '@skep/testing/harness/release.ts'
+import { assertRuleOfVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import {
   CLUSTER_NAME,
   getClusterStatus,
@@ -21,7 +23,7 @@ import {
   waitFor,
   waitUntilHealthy,
 } from './context.ts'
-import { CHART_PATH, chartValueFlags } from './lifecycle.ts'
+import { chartValueFlags } from './lifecycle.ts'
 
 const HELM_TIMEOUT_MS = 180_000
 /** Delay before the replicas raise the cluster version, once rollback is no longer wanted. */
@@ -125,55 +127,74 @@ export async function runHelm(context: ScenarioContext, ...args: string[]): Prom
   if (done.code !== 0) throw new Error(`helm ${args[0]}: ${done.err.trim() || done.out.trim().slice(-600)}`)
 }
 
-/** Installs this tree's chart and image, and waits until clients get responses. */
-async function installRelease(context: ScenarioContext): Promise<ExternalClients> {
+/** Returns the arguments of `helm install` and `helm upgrade` for the chart and image of a release. */
+function releaseArguments(context: ScenarioContext, { root, version }: Tree, more = {}): string[] {
+  const values = { 'image.tag': version, 'cluster.passkeys': 'optional', ...more }
+  return [RELEASE_NAME, join(root, 'charts/skep'), ...chartValueFlags(context, values)]
+}
+
+/** Installs a release, imports the site's users, and waits until they get responses. */
+async function installRelease(context: ScenarioContext, release: Tree): Promise<void> {
   if ((await context.target.api.get('trackerclusters', NAMESPACE, CLUSTER_NAME)) !== undefined)
     throw new Error('a TrackerCluster already exists; the upgrade scenarios need a test cluster without one')
-  await runHelm(
-    context,
-    'install',
-    RELEASE_NAME,
-    CHART_PATH,
-    '--create-namespace',
-    ...chartValueFlags(context),
-  )
-  const outside = await context.target.users(NAMESPACE, `${CLUSTER_NAME}-udp`, context.random.below(1 << 30))
-  context.externalClients = outside
+  await runHelm(context, 'install', ...releaseArguments(context, release), '--create-namespace')
   await waitUntilHealthy(context, 3, 240)
+  await runCtl(context, await getLeaderPod(context), 'passkeys import -', SITE_USERS_CSV)
+  const seed = context.random.below(1 << 30)
+  const outside = await context.target.users(NAMESPACE, `${CLUSTER_NAME}-udp`, seed, 'on')
+  context.externalClients = outside
   await waitFor('the first response', 120, async () => {
     const { responses } = await outside.report()
     return responses === 0 ? 'no replica responds' : undefined
   })
-  return outside
 }
 
-function helmUpgrade(context: ScenarioContext, tag: string, raiseAfter: string): Promise<void> {
-  const more = { 'image.tag': tag, 'cluster.options.raise-cluster-version-after': raiseAfter }
-  return runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, ...chartValueFlags(context, more))
+/** Upgrades to the newer release, whose replicas raise the cluster version after `raiseAfter`. */
+function helmUpgrade(context: ScenarioContext, raiseAfter: string): Promise<void> {
+  const { older, newer } = context.target.images.upgrade!
+  const more = { 'cluster.options.raise-cluster-version-after': raiseAfter }
+  return checkRollingUpdate(
+    context,
+    `helm upgrade from ${older.version} to ${newer.version}`,
+    () => runHelm(context, 'upgrade', ...releaseArguments(context, newer, more)),
+    checkImage(context, newer.version),
+  )
+}
+
+async function runCtl(context: ScenarioContext, pod: string, command: string, input = ''): Promise<string> {
+  const exec = ['-n', NAMESPACE, 'exec', '--stdin', pod, '--', 'node', 'skep.ts']
+  const done = await context.target.kubectl([...exec, 'ctl', ...command.split(' '), ...CTL_FLAGS], { input })
+  if (done.code !== 0) throw new Error(`${pod}: ${done.err.trim()}`)
+  return done.out
 }
 
 /** Runs a command of `skep ctl` at each replica, and returns the JSON results. */
 async function ctlAtEachReplica<T>(context: ScenarioContext, command: string): Promise<T[]> {
   const all: T[] = []
-  for (const { name } of await listReplicaPods(context)) {
-    const exec = ['-n', NAMESPACE, 'exec', name, '--', 'node', 'skep.ts']
-    const done = await context.target.kubectl([...exec, 'ctl', command, ...CTL_FLAGS])
-    if (done.code !== 0) throw new Error(`${name}: ${done.err.trim()}`)
-    all.push(JSON.parse(done.out))
-  }
+  for (const { name } of await listReplicaPods(context))
+    all.push(JSON.parse(await runCtl(context, name, command)))
   return all
 }
 
-/** Also checks that the replicas apply the rule of the next cluster version only with that version. */
+/** Also checks that the replicas apply the rules of that version. */
 async function waitForClusterVersion(context: ScenarioContext, wanted: number): Promise<void> {
   await waitFor(`all replicas reach cluster version ${wanted}`, 90, async () => {
     const statuses = await ctlAtEachReplica<{ raft: { clusterVersion: number } }>(context, 'status')
     const all = statuses.map(({ raft }) => raft.clusterVersion)
     return all.every((one) => one === wanted) ? undefined : `cluster versions: ${all.join(', ')}`
   })
-  for (const { numwantMax } of await ctlAtEachReplica<{ numwantMax: number }>(context, 'settings'))
-    if ((numwantMax === NEXT_NUMWANT_MAX) !== (wanted === NEXT_CLUSTER_VERSION))
-      throw new Error(`numwantMax is ${numwantMax} at cluster version ${wanted}`)
+  for (const settings of await ctlAtEachReplica<{ numwantMax: number }>(context, 'settings'))
+    assertRuleOfVersion(wanted, settings)
+}
+
+/** Checks the users' totals while they keep announcing, and that no announce was rejected. */
+async function checkTotals(context: ScenarioContext): Promise<void> {
+  const { acknowledgedBytes } = (await context.externalClients!.report()).uploads!
+  const passkeys = JSON.parse(await runCtl(context, await getLeaderPod(context), 'passkeys'))
+  const { uploads, acknowledged, errors } = await context.externalClients!.report()
+  assert.ifError(totalsProblem(passkeys, { ...uploads!, acknowledgedBytes }))
+  assert.deepEqual(errors, {})
+  context.print(`  ${acknowledged} announces acknowledged, none lost; ${acknowledgedBytes} bytes credited`)
 }
 
 /**
@@ -206,22 +227,21 @@ async function attemptLateRollback(context: ScenarioContext, older: string, tag:
   )
 }
 
-/** Installs this tree, runs `go`, and waits for the cluster version to be raised. */
-async function runUpgrade(
-  context: ScenarioContext,
-  go: (tag: string, older: string) => Promise<void>,
-): Promise<void> {
-  const { tag, nextRelease } = context.target.images
-  await installRelease(context)
+/** Installs the older release, runs `rehearse`, and upgrades until the cluster version has risen. */
+async function runUpgrade(context: ScenarioContext, rehearse?: () => Promise<void>): Promise<void> {
+  const { older, clusterVersion } = context.target.images.upgrade!
+  await installRelease(context, older)
   // Accumulate some data before the upgrade.
   await sleep(3000)
-  await go(nextRelease!, tag)
+  await rehearse?.()
+  await helmUpgrade(context, RAISE_VERSION_AFTER)
   await measureEvent(
     context,
     'the cluster version rises',
     async () => {},
-    () => waitForClusterVersion(context, NEXT_CLUSTER_VERSION),
+    () => waitForClusterVersion(context, clusterVersion),
   )
+  await checkTotals(context)
 }
 
 async function uninstallRelease(context: ScenarioContext): Promise<void> {
@@ -240,15 +260,7 @@ export const upgradeScenario: Scenario = {
   inDefaultTier: true,
   installsOwnCluster: true,
   minutes: 8,
-  run: (context) =>
-    runUpgrade(context, (tag, older) =>
-      checkRollingUpdate(
-        context,
-        `helm upgrade from ${older} to ${tag}`,
-        () => helmUpgrade(context, tag, RAISE_VERSION_AFTER),
-        checkImage(context, tag),
-      ),
-    ),
+  run: (context) => runUpgrade(context),
   end: uninstallRelease,
 }
 
@@ -259,31 +271,18 @@ export const rollbackScenario: Scenario = {
   installsOwnCluster: true,
   minutes: 12,
   async run(context) {
-    await runUpgrade(context, async (tag, older) => {
-      const keeping = `helm upgrade from ${older} to ${tag}`
+    const { older, newer, clusterVersion } = context.target.images.upgrade!
+    await runUpgrade(context, async () => {
+      await helmUpgrade(context, 'never')
+      await waitForClusterVersion(context, clusterVersion - 1)
       await checkRollingUpdate(
         context,
-        keeping,
-        () => helmUpgrade(context, tag, 'never'),
-        checkImage(context, tag),
-      )
-      await waitForClusterVersion(context, MAX_CLUSTER_VERSION)
-      const back = `helm rollback to ${older}`
-      await checkRollingUpdate(
-        context,
-        back,
+        `helm rollback to ${older.version}`,
         () => runHelm(context, 'rollback', RELEASE_NAME, '1'),
-        checkImage(context, older),
-      )
-      await checkRollingUpdate(
-        context,
-        `second upgrade to ${tag}`,
-        () => helmUpgrade(context, tag, RAISE_VERSION_AFTER),
-        checkImage(context, tag),
+        checkImage(context, older.version),
       )
     })
-    const { tag, nextRelease } = context.target.images
-    await attemptLateRollback(context, tag, nextRelease!)
+    await attemptLateRollback(context, older.version, newer.version)
   },
   end: uninstallRelease,
 }

@@ -19,6 +19,7 @@ import { announceRequest } from '../udp-client.ts'
 import { forEachConcurrent, until } from '../wait.ts'
 import { type ClientRequest, type ClientResponse, type History, NUM_WANT_ALL, type Peer } from './history.ts'
 import { announceByHttp, createHttpAgent } from './http.ts'
+import type { SiteUsers } from './site-users.ts'
 
 /** Age at which a connection ID is renewed. BEP 15 lets a client use one for a minute. */
 const CONNECTION_ID_RENEW_MS = 45_000
@@ -90,6 +91,8 @@ export class ClusterClient {
   readonly history: History
   readonly infoHash: (torrent: number) => Uint8Array
   readonly responseStats = new Map<string, ResponseStats>()
+  /** If set, most peers announce as users of a private site. */
+  site: SiteUsers | undefined
   private readonly sources: SourceSocket[] = []
   private readonly inFlight = new Map<number, PendingRequest>()
   private readonly log: object[] = []
@@ -314,8 +317,12 @@ export class ClusterClient {
     const transactionId = this.addPending(address, place, request)
     const pending = this.inFlight.get(transactionId)!
     const message = this.buildRequest(request, source.id, transactionId)
-    if (httpPort === undefined) source.socket.send(encodeRequest(message), place.port, place.address)
-    else {
+    if (httpPort === undefined) {
+      const user = request.peer && this.site?.nextAnnounce(request.peer, request.event)
+      source.socket.send(encodeRequest({ ...message, ...user?.fields }), place.port, place.address)
+      if (user)
+        void pending.result.promise.then((result) => result?.kind === 'announce' && user.acknowledge())
+    } else {
       const query = {
         ...(message as AnnounceRequest),
         numwant: request.numWant,

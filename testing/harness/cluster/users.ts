@@ -104,11 +104,12 @@ export class Users extends Load {
     }
   }
 
-  /** Queries every swarm at every ready replica. The history checks the responses. */
-  check(): Promise<void> {
+  /** Queries every swarm at every ready replica. The history checks the responses, and `more` follows. */
+  check(more?: () => Promise<void>): Promise<void> {
     return this.withLoadPaused(async () => {
       for (const target of this.targets())
         await this.client.checkAllSwarms(target, { attempts: MAX_CHECK_ATTEMPTS, allowErrors: true })
+      await more?.()
     })
   }
 

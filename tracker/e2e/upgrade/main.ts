@@ -1,12 +1,12 @@
-// Entry point of `npm run e2e -- upgrade`. Upgrades a cluster from this tree to
-// harness/upgrade/next-release.ts, one replica at a time and under client load. It tests rollback for as long
-// as that is supported.
+// Entry point of `npm run e2e -- upgrade`. Upgrades a private site's cluster, one replica at a time and under
+// client load. It tests rollback for as long as that is supported.
 
+import { join } from 'node:path'
 import { test } from 'node:test'
 import { formatTable } from '@skep/load/stats/table.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
-import { THIS_TREE } from '@skep/testing/harness/release.ts'
-import { assertNoFaults } from '@skep/testing/harness/scenarios.ts'
+import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
+import { assertNoFaults, summarize } from '@skep/testing/harness/scenarios.ts'
 import {
   enterSuite,
   numberRangeParser,
@@ -15,6 +15,8 @@ import {
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { installNextRelease } from '@skep/testing/harness/upgrade/next-release.ts'
+import { FROM_OPTION, finalClusterVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
+import { upgradeShards } from './shards.ts'
 import { runUpgrade } from './steps.ts'
 
 /** Two extra hosts: one for a replica that joins and leaves, and one for restoring backups. */
@@ -23,27 +25,32 @@ const SOURCE_ADDRESS_COUNT = 4
 
 const TABLE_HEADER = ['step', 'seconds', 'longest gap ms', 'max latency ms', 'responses', 'unanswered']
 
-type Options = { seed: number; rate: number; keep?: true }
+type Options = { seed: number; rate: number; from?: string; keep?: true }
 
 const command = suiteCommand('upgrade', 'Test a rolling upgrade and rollback under load.')
   .option('--rate <n>', 'Requests per second.', numberRangeParser(20, 1000), 120)
+  .option(...FROM_OPTION)
   .addOption(seedOption())
 
 const { folder, isolated, options } = await enterSuite<Options>(command, { namespaces: 'preferred' })
 
-test('upgrade', async () => {
-  const { seed, rate, keep } = options
-  const { rows, faults, notes } = await runUpgrade({
-    ...(await setUpTestNetwork(isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
-    older: THIS_TREE,
-    newer: await installNextRelease(folder),
-    seed,
-    rate,
-    folder,
-    onLoopback: !isolated,
-    keep: keep === true,
-    print,
-  })
+const { seed, rate, from, keep } = options
+const upgrade = {
+  ...(await setUpTestNetwork(isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
+  older: from === undefined ? THIS_TREE : treeAt(from),
+  newer: from === undefined ? await installNextRelease(folder) : THIS_TREE,
+  clusterVersion: finalClusterVersion(from),
+  seed,
+  rate,
+  folder,
+  onLoopback: !isolated,
+  keep: keep === true,
+  print,
+}
+print(`from ${upgrade.older.version} to ${upgrade.newer.version}`)
+
+test('one shard', async () => {
+  const { rows, faults, notes } = await runUpgrade(upgrade)
   const cells = rows.map(({ description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }) => [
     description,
     (durationMs / 1000).toFixed(1),
@@ -51,4 +58,8 @@ test('upgrade', async () => {
   ])
   print(`\n${formatTable(TABLE_HEADER, cells)}\n\n${notes.join('\n')}`)
   assertNoFaults(faults)
+})
+
+test('several shards', async (t) => {
+  summarize(t, await upgradeShards({ ...upgrade, folder: join(folder, 'shards') }))
 })

@@ -1,6 +1,6 @@
 // The steps of the rolling upgrade test. One replica at a time, followers first, is drained, stopped and
-// restarted on the other version with the same data and flags. After each step, every swarm is checked at
-// every replica. The test stops at the first failure.
+// restarted on the other version with the same data and flags. After each step, every swarm and the users'
+// totals are checked at every replica. The test stops at the first failure.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -8,22 +8,24 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ClusterClient, type ReplicaEndpoint } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
 import { leaseDurationMs, type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.ts'
+import { SiteUsers } from '@skep/testing/harness/cluster/site-users.ts'
 import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
 import type { Host } from '@skep/testing/harness/network.ts'
 import { logTail } from '@skep/testing/harness/processes.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
+import { assertRuleOfVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
-import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '../../sim/next-version.ts'
 import { removeMember, waitForMemberReady } from '../cluster/faults.ts'
+import { importSiteUsers, waitForTotals } from './site.ts'
 
-const TORRENT_COUNT = 200
+export const TORRENT_COUNT = 200
 /** Number of announces acknowledged before each step, so that the step has new data to lose. */
-const ACKS_BETWEEN_STEPS = 150
+export const ACKS_BETWEEN_STEPS = 150
 // Generous, because processes start slowly on a busy machine and a stuck cluster fails with any timeout.
-const RECOVERY_TIMEOUT_MS = 180_000
+export const RECOVERY_TIMEOUT_MS = 180_000
 const STOP_TIMEOUT_MS = 60_000
 const KEEPALIVE_MS = 1000
 /** How long a replica keeps serving after it reports not ready. */
@@ -36,6 +38,8 @@ const GROWN_MEMORY_MIB = 256
 export type UpgradeOptions = {
   readonly older: Tree
   readonly newer: Tree
+  /** The cluster version that only `newer` supports. */
+  readonly clusterVersion: number
   readonly seed: number
   readonly rate: number
   readonly folder: string
@@ -88,14 +92,16 @@ class UpgradeRun {
   private readonly client: ClusterClient
   private readonly replicas: Replicas
   private readonly users: Users
+  private readonly site = new SiteUsers()
   private readonly drainingReplicas = new Set<Replica>()
   private spareHost: Host | undefined
-  /** True once all replicas run the newer version and may raise the cluster version. */
-  private mayApplyNextRule = false
+  /** The cluster version that each step must leave, or undefined once the replicas may raise it. */
+  private heldClusterVersion: number | undefined
 
   constructor(options: UpgradeOptions) {
     this.options = options
     this.client = new ClusterClient(this.history, options.seed)
+    this.client.site = this.site
     // Reserve the last host for standalone trackers that restore a backup.
     this.spareHost = options.hosts.at(-1)
     const hosts = options.hosts.slice(0, -1)
@@ -115,16 +121,17 @@ class UpgradeRun {
   }
 
   async runSteps(): Promise<void> {
-    const { older, newer } = this.options
+    const { older, newer, clusterVersion } = this.options
     const { replicas } = this
     await this.client.open(this.options.sources)
     replicas.tree = older
     replicas.bootstrap(3)
     await replicas.waitUntilServing()
+    await importSiteUsers(replicas)
     replicas.watchHealth()
     this.users.start()
+    this.heldClusterVersion = (await replicas.status(await this.waitForLeader()))!.raft!.clusterVersion!
     await this.runStep('three replicas of the older version', async () => {})
-    const oldClusterVersion = (await replicas.status(await this.waitForLeader()))!.raft!.clusterVersion!
 
     // Upgrade all replicas but one. New features must stay off while an old replica remains.
     const saved = await this.takeBackup(older, 'older.skep')
@@ -155,9 +162,6 @@ class UpgradeRun {
     for (const replica of [...(await this.followers()), (await this.waitForLeader())!])
       await this.restartWithVersion(replica, newer)
     const returns = (await this.followers())[0]!
-    await this.runStep('three replicas of the newer version keep the old cluster version', () =>
-      this.waitForClusterVersion(oldClusterVersion),
-    )
     await this.restartWithVersion(returns, older)
 
     // Finish the upgrade. Once the cluster version rises, the older version can no longer start.
@@ -169,33 +173,26 @@ class UpgradeRun {
     await this.runStep('one replica of the older version holds back the cluster version', () =>
       sleep(2 * RAISE_VERSION_AFTER_MS),
     )
-    this.mayApplyNextRule = true
+    this.heldClusterVersion = undefined
     await this.restartWithVersion(returns, newer)
-    await this.runStep('the cluster version rises, and all replicas apply its rule', async () => {
-      await this.waitForClusterVersion(NEXT_CLUSTER_VERSION)
-      const count = (await this.namesWithNextRule()).length
-      if (count < replicas.all.length) throw new Error(`only ${count} replicas apply the rule`)
-    })
+    await this.runStep('the cluster version rises, and all replicas apply its rules', () =>
+      this.waitForClusterVersion(clusterVersion),
+    )
     await this.runStep('the table grows', () => replicas.waitForCapacity(GROWN_MEMORY_MIB))
     await this.assertDowngradeRejected((await this.followers())[0]!)
     await this.transferLeadership((await this.followers())[0]!)
   }
 
-  /** Returns the replicas whose table shows the rule of the next cluster version. */
-  private async namesWithNextRule(): Promise<string[]> {
-    const names: string[] = []
-    for (const replica of this.replicas.all) {
-      const { settings } = await replica.control<{ settings: { numwantMax: number } }>('GetSettings')
-      if (settings.numwantMax === NEXT_NUMWANT_MAX) names.push(replica.name)
-    }
-    return names
-  }
-
+  /** Also checks that the replicas apply the rules of that version. */
   private async waitForClusterVersion(clusterVersion: number): Promise<void> {
     await until(`all replicas reach cluster version ${clusterVersion}`, RECOVERY_TIMEOUT_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
       return all.every((status) => status?.raft?.clusterVersion === clusterVersion)
     })
+    for (const replica of this.replicas.all) {
+      const { settings } = await replica.control<{ settings: { numwantMax: number } }>('GetSettings')
+      assertRuleOfVersion(clusterVersion, settings)
+    }
   }
 
   /**
@@ -245,6 +242,8 @@ class UpgradeRun {
     await replicas.killAll().catch((error: Error) => faults.push(error.message))
     const { checkedResponseCount, acknowledged } = history
     this.notes.push(`${checkedResponseCount} responses checked, ${acknowledged} announces acknowledged`)
+    this.notes.push(`${this.site.uploads.acknowledgedBytes} bytes of uploads acknowledged`)
+    for (const [message, count] of history.errors) faults.push(`${count} requests failed: ${message}`)
     return faults
   }
 
@@ -272,16 +271,14 @@ class UpgradeRun {
     try {
       await act()
       await this.replicas.waitUntilServing()
-      const early = this.mayApplyNextRule ? [] : await this.namesWithNextRule()
-      if (early.length > 0)
-        throw new Error(`the next version's rule is already active at ${early.join(', ')}`)
+      if (this.heldClusterVersion !== undefined) await this.waitForClusterVersion(this.heldClusterVersion)
     } catch (error) {
       throw new StepFailure(`${description}: ${(error as Error).message}`, { cause: error })
     }
     const { longestGapMs, maxLatencyMs, responses } = users.report()
     const durationMs = performance.now() - startMs
     // A retry may still be in flight, so count unanswered requests only after the full check.
-    await users.check()
+    await users.check(() => waitForTotals(this.replicas.all, this.site))
     const { unanswered } = users.report()
     const row = { description, durationMs, longestGapMs, maxLatencyMs, responses, unanswered }
     this.printRow(row)
