@@ -18,7 +18,11 @@ export type UploadBounds = { acknowledgedBytes: number; sentBytes: number }
 
 export class SiteUsers {
   readonly uploads: UploadBounds = { acknowledgedBytes: 0, sentBytes: 0 }
-  private readonly runs = new Map<Peer, UploadBounds>()
+  /**
+   * A peer keeps its count after `stopped`. If it returned with zero and the same peer ID within two minutes,
+   * the tracker could not tell its announces from late ones (docs/reference/accounting.md).
+   */
+  private readonly uploadsByPeer = new Map<Peer, UploadBounds>()
 
   /**
    * Returns the fields of a peer's next UDP announce, and a function to call when it is acknowledged. Every
@@ -26,14 +30,14 @@ export class SiteUsers {
    */
   nextAnnounce(peer: Peer, event: number) {
     if (peer.port % 4 === 3) return undefined
-    if (event === EVENT_STARTED) this.runs.set(peer, { acknowledgedBytes: 0, sentBytes: 0 })
-    const run = this.runs.get(peer)!
-    if (event !== EVENT_STARTED) for (const each of [run, this.uploads]) each.sentBytes += BYTES_PER_ANNOUNCE
-    const { sentBytes } = run
+    const own = this.uploadsByPeer.get(peer) ?? { acknowledgedBytes: 0, sentBytes: 0 }
+    this.uploadsByPeer.set(peer, own)
+    if (event !== EVENT_STARTED) for (const each of [own, this.uploads]) each.sentBytes += BYTES_PER_ANNOUNCE
+    const { sentBytes } = own
     const urlData = Buffer.from(`/t/passkey-of-user-${(peer.torrent + peer.port) % USER_COUNT}/announce`)
     const acknowledge = (): void => {
-      const increase = Math.max(0, sentBytes - run.acknowledgedBytes)
-      for (const each of [run, this.uploads]) each.acknowledgedBytes += increase
+      const increase = Math.max(0, sentBytes - own.acknowledgedBytes)
+      for (const each of [own, this.uploads]) each.acknowledgedBytes += increase
     }
     return { fields: { urlData, uploaded: BigInt(sentBytes) }, acknowledge }
   }
