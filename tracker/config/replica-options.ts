@@ -94,7 +94,7 @@ export const REPLICA_OPTIONS = optionGroup('Replication (not needed for a single
     type: millisecondsOrNever(0, 30 * DAY_MS),
     default: 600_000,
     description:
-      'How long an upgraded replica runs before it agrees to raise the cluster version. Once all replicas agree, a rollback is no longer possible. Set never on one replica to keep the rollback open.',
+      'How long an upgraded replica runs before it agrees to raise the cluster version. Once all replicas agree, a rollback is no longer possible. Set never on one replica to keep the rollback open. A cluster or shard that is created with never begins at the oldest supported version.',
   },
   preferHighest: {
     type: SWITCH,

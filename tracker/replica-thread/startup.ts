@@ -9,6 +9,7 @@ import { Bootstrap, BootstrapStopped } from '../consensus/membership/bootstrap/f
 import { NetworkKeys } from '../consensus/transport/psk.ts'
 import { toWords } from '../swarm/records/record.ts'
 import { type BootstrapRecord, bootstrapRecordSchema } from '../swarm/table/bootstrap-record.ts'
+import { MIN_CLUSTER_VERSION } from '../swarm/table/cluster-version.ts'
 import { tableLimitsForMemory } from '../swarm/table/layout.ts'
 import { findCapacityError } from './capacity.ts'
 import type { ReplicaHost } from './host.ts'
@@ -91,7 +92,9 @@ function createBootstrap(
         idKey: [words[0]!, words[1]!],
         limits: options.bootstrapLimits ?? tableLimitsForMemory(memoryBytes, options.peerDetails),
         settings: options.bootstrapSettings,
-        clusterVersion,
+        // A shard that is added while a release is on trial must be able to roll back with the others.
+        clusterVersion:
+          options.raiseClusterVersionAfterMs === Infinity ? MIN_CLUSTER_VERSION : clusterVersion,
         ...(shard === 0 ? {} : { shard }),
       }
     },

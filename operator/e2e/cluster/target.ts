@@ -11,9 +11,9 @@ import { type Api, openApi } from '@skep/testing/harness/kube/api.ts'
 import { type Lab, labAt, startLab } from '@skep/testing/harness/kube/lab.ts'
 import { buildServers } from '@skep/testing/harness/kube/servers.ts'
 import { type CommandResult, runProgram } from '@skep/testing/harness/processes.ts'
-import { THIS_TREE, type Tree, treeAt } from '@skep/testing/harness/release.ts'
+import { THIS_TREE, type Tree } from '@skep/testing/harness/release.ts'
 import { buildNextReleaseBundle, NEXT_RELEASE_VERSION } from '@skep/testing/harness/upgrade/next-release.ts'
-import { finalClusterVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
+import { type UpgradePath, upgradePath } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import { findKubeTools } from '@skep/testing/tools/kube.ts'
 import { buildImage, type ImageOptions } from '../../../tools/release/image.ts'
 import { type ExternalClients, startExternalClients } from '../clients/external-process.ts'
@@ -26,7 +26,7 @@ export type Images = {
   /** Tag of the same image labeled as a newer version, or undefined if there is none. */
   readonly next: string | undefined
   /** The releases of the upgrade scenarios, if their images were built. Each tag is the tree's version. */
-  readonly upgrade?: { readonly older: Tree; readonly newer: Tree; readonly clusterVersion: number }
+  readonly upgrade?: UpgradePath
 }
 
 export type Target = {
@@ -191,16 +191,16 @@ async function buildAndLoadImages(
     rmSync(output)
     return version
   }
-  const older = from === undefined ? THIS_TREE : treeAt(from)
-  const newer = from === undefined ? { ...THIS_TREE, version: NEXT_RELEASE_VERSION } : THIS_TREE
-  if (from === undefined)
-    await add(newer.version, (options) => buildImage({ ...options, bundle: buildNextReleaseBundle() }))
-  else await add(older.version, (options) => buildImageOf(older, options))
+  const upgrade = await upgradePath(from, async () => {
+    await add(NEXT_RELEASE_VERSION, (options) => buildImage({ ...options, bundle: buildNextReleaseBundle() }))
+    return { ...THIS_TREE, version: NEXT_RELEASE_VERSION }
+  })
+  if (from !== undefined) await add(upgrade.older.version, (options) => buildImageOf(upgrade.older, options))
   return {
     repository: IMAGE_REPOSITORY,
     tag: await add(THIS_TREE.version),
     next: buildsNext ? await add(NEXT_PATCH_VERSION) : undefined,
-    upgrade: { older, newer, clusterVersion: finalClusterVersion(from) },
+    upgrade,
   }
 }
 

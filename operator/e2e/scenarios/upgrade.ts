@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SITE_USERS_CSV, totalsProblem } from '@skep/testing/harness/cluster/site-users.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
-import { assertRuleOfVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
+import { assertNextRule } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import {
   CLUSTER_NAME,
   getClusterStatus,
@@ -176,7 +176,6 @@ async function ctlAtEachReplica<T>(context: ScenarioContext, command: string): P
   return all
 }
 
-/** Also checks that the replicas apply the rules of that version. */
 async function waitForClusterVersion(context: ScenarioContext, wanted: number): Promise<void> {
   await waitFor(`all replicas reach cluster version ${wanted}`, 90, async () => {
     const statuses = await ctlAtEachReplica<{ raft: { clusterVersion: number } }>(context, 'status')
@@ -184,7 +183,7 @@ async function waitForClusterVersion(context: ScenarioContext, wanted: number): 
     return all.every((one) => one === wanted) ? undefined : `cluster versions: ${all.join(', ')}`
   })
   for (const settings of await ctlAtEachReplica<{ numwantMax: number }>(context, 'settings'))
-    assertRuleOfVersion(wanted, settings)
+    assertNextRule(wanted, settings)
 }
 
 /** Checks the users' totals while they keep announcing, and that no announce was rejected. */

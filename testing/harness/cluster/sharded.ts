@@ -1,5 +1,6 @@
 // A sharded deployment of replica processes on free loopback ports.
 
+import { THIS_TREE } from '../release.ts'
 import { until } from '../wait.ts'
 import { assertHonestHealth, HealthWatcher } from './health.ts'
 import { type LaunchOptions, type Replica, Replicas, replicaAddressOf } from './replicas.ts'
@@ -49,13 +50,18 @@ export class ShardedCluster {
   }
 
   /** Starts a shard and waits until its replicas are ready. Shard 0 comes first. Others get no slots yet. */
-  async startShard(id: number, replicaCount: number, flags: readonly string[] = []): Promise<void> {
+  async startShard(
+    id: number,
+    replicaCount: number,
+    flags: readonly string[] = [],
+    tree = this.options.tree ?? THIS_TREE,
+  ): Promise<void> {
     const seeds = this.shards.get(0)?.all.map(replicaAddressOf)
     const shardFlags = id === 0 ? [] : ['--shard', String(id), '--shard-join', seeds!.join()]
     const extraFlags = [...shardFlags, ...(this.options.extraFlags ?? []), ...flags]
     this.shards.set(
       id,
-      await Replicas.startLocal(this.folder, replicaCount, { ...this.options, extraFlags }, `s${id}-`),
+      await Replicas.startLocal(this.folder, replicaCount, { ...this.options, extraFlags, tree }, `s${id}-`),
     )
   }
 

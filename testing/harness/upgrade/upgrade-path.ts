@@ -3,6 +3,7 @@
 
 import { NEXT_CLUSTER_VERSION, NEXT_NUMWANT_MAX } from '@skep/tracker/sim/next-version.ts'
 import { MAX_CLUSTER_VERSION } from '@skep/tracker/swarm/table/cluster-version.ts'
+import { THIS_TREE, type Tree, treeAt } from '../release.ts'
 
 /** The flags and the description of the suites' option. */
 export const FROM_OPTION = [
@@ -10,13 +11,28 @@ export const FROM_OPTION = [
   'Upgrade to this tree from a checkout of an earlier release, in which `npm ci` has run.',
 ] as const
 
-/** Returns the cluster version at the end of the upgrade, for a value of --from. */
-export function finalClusterVersion(from: string | undefined): number {
-  return from === undefined ? NEXT_CLUSTER_VERSION : MAX_CLUSTER_VERSION
+export type UpgradePath = {
+  readonly older: Tree
+  readonly newer: Tree
+  /** The cluster version that only `newer` supports. */
+  readonly clusterVersion: number
 }
 
-/** Throws unless a replica with this setting applies the next release's rule exactly with its version. */
-export function assertRuleOfVersion(clusterVersion: number, { numwantMax }: { numwantMax: number }): void {
+/** Returns the releases for a value of --from. `buildNextRelease` is called only without one. */
+export async function upgradePath(
+  from: string | undefined,
+  buildNextRelease: () => Promise<Tree>,
+): Promise<UpgradePath> {
+  return from === undefined
+    ? { older: THIS_TREE, newer: await buildNextRelease(), clusterVersion: NEXT_CLUSTER_VERSION }
+    : { older: treeAt(from), newer: THIS_TREE, clusterVersion: MAX_CLUSTER_VERSION }
+}
+
+/**
+ * Throws unless a replica with this setting applies the rule of next-version.ts exactly with its version.
+ * The rules of real releases have their own tests.
+ */
+export function assertNextRule(clusterVersion: number, { numwantMax }: { numwantMax: number }): void {
   if ((numwantMax === NEXT_NUMWANT_MAX) !== (clusterVersion === NEXT_CLUSTER_VERSION))
     throw new Error(`numwantMax is ${numwantMax} at cluster version ${clusterVersion}`)
 }

@@ -5,7 +5,6 @@ import { join } from 'node:path'
 import { test } from 'node:test'
 import { formatTable } from '@skep/load/stats/table.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
-import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
 import { assertNoFaults, summarize } from '@skep/testing/harness/scenarios.ts'
 import {
   enterSuite,
@@ -15,7 +14,7 @@ import {
   suiteCommand,
 } from '@skep/testing/harness/suite.ts'
 import { installNextRelease } from '@skep/testing/harness/upgrade/next-release.ts'
-import { FROM_OPTION, finalClusterVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
+import { FROM_OPTION, upgradePath } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import { upgradeShards } from './shards.ts'
 import { runUpgrade } from './steps.ts'
 
@@ -37,9 +36,7 @@ const { folder, isolated, options } = await enterSuite<Options>(command, { names
 const { seed, rate, from, keep } = options
 const upgrade = {
   ...(await setUpTestNetwork(isolated, 3 + SPARE_HOST_COUNT, SOURCE_ADDRESS_COUNT)),
-  older: from === undefined ? THIS_TREE : treeAt(from),
-  newer: from === undefined ? await installNextRelease(folder) : THIS_TREE,
-  clusterVersion: finalClusterVersion(from),
+  ...(await upgradePath(from, () => installNextRelease(folder))),
   seed,
   rate,
   folder,

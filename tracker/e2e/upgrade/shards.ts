@@ -4,10 +4,11 @@
 import assert from 'node:assert/strict'
 import { ClusterClient } from '@skep/testing/harness/cluster/client.ts'
 import { History } from '@skep/testing/harness/cluster/history.ts'
-import type { Replica } from '@skep/testing/harness/cluster/replicas.ts'
+import type { LaunchOptions, Replica } from '@skep/testing/harness/cluster/replicas.ts'
 import { ShardedCluster } from '@skep/testing/harness/cluster/sharded.ts'
 import { SiteUsers } from '@skep/testing/harness/cluster/site-users.ts'
 import { STALENESS_BOUND_MS, Users } from '@skep/testing/harness/cluster/users.ts'
+import type { Tree } from '@skep/testing/harness/release.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { importSiteUsers, waitForTotals } from './site.ts'
@@ -38,21 +39,26 @@ export async function upgradeShards(options: UpgradeOptions): Promise<string> {
     await client.waitForOutstanding(replicas.map(({ name }) => name))
   }
 
-  async function upgradeShard(id: number): Promise<void> {
+  async function restartShard(id: number, tree: Tree): Promise<void> {
     const shard = cluster.shards.get(id)!
     for (const replica of shard.all) {
       await stopSendingTo([replica])
-      replica.tree = newer
+      replica.tree = tree
       await shard.restartInTurn([replica])
     }
     leaving = []
+  }
+
+  async function upgradeShard(id: number): Promise<void> {
+    await restartShard(id, newer)
+    const shard = cluster.shards.get(id)!
     await until(`shard ${id} raises its cluster version`, RECOVERY_TIMEOUT_MS, async () => {
       return (await shard.status(shard.all[0]!))?.raft?.clusterVersion === clusterVersion
     })
   }
 
-  async function addShard(id: number, replicaCount: number): Promise<void> {
-    await cluster.startShard(id, replicaCount)
+  async function addShard(id: number, replicaCount: number, launch: LaunchOptions = {}): Promise<void> {
+    await cluster.startShard(id, replicaCount, launch.extraFlags, launch.tree)
     await cluster.addShards([id])
     await cluster.waitUntilBalanced()
   }
@@ -66,10 +72,12 @@ export async function upgradeShards(options: UpgradeOptions): Promise<string> {
     await cluster.stopShard(id)
   }
 
+  const onTrial = { tree: newer, extraFlags: ['--raise-cluster-version-after=never'] }
   const steps: [string, () => Promise<void>][] = [
     ['shard 1 of the older version is added', () => addShard(1, 3)],
     ['shard 0 is upgraded', () => upgradeShard(0)],
-    ['slots move from both versions to the older shard 2', () => addShard(2, 1)],
+    ['slots move from both versions to shard 2, which is on trial', () => addShard(2, 3, onTrial)],
+    ['shard 2 is rolled back', () => restartShard(2, older)],
     ['slots move from shard 2 to both versions', () => removeShard(2)],
     ['shard 1 is upgraded', () => upgradeShard(1)],
     ['slots move from shard 1 to shard 0', () => removeShard(1)],
@@ -85,7 +93,7 @@ export async function upgradeShards(options: UpgradeOptions): Promise<string> {
       await users.check(() => waitForTotals(serving(), site))
       const { faults, errors, unanswered, longestGapMs } = users.report()
       print(`  ${description}: longest gap ${longestGapMs.toFixed(0)} ms, ${unanswered} without a response`)
-      assert.deepEqual({ faults, errors }, { faults: [], errors: {} }, description)
+      assert.deepEqual({ faults, errors, unanswered }, { faults: [], errors: {}, unanswered: 0 }, description)
     }
     return `${client.history.acknowledged} announces acknowledged, none lost`
   } finally {

@@ -15,7 +15,7 @@ import { logTail } from '@skep/testing/harness/processes.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
 import { runSkep } from '@skep/testing/harness/skep.ts'
 import { startTracker, trackerStats, waitForTrackerReady } from '@skep/testing/harness/tracker.ts'
-import { assertRuleOfVersion } from '@skep/testing/harness/upgrade/upgrade-path.ts'
+import { assertNextRule, type UpgradePath } from '@skep/testing/harness/upgrade/upgrade-path.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { removeMember, waitForMemberReady } from '../cluster/faults.ts'
@@ -35,11 +35,7 @@ const RAISE_VERSION_AFTER_MS = 2000
 /** The `--memory` of the last restarts. */
 const GROWN_MEMORY_MIB = 256
 
-export type UpgradeOptions = {
-  readonly older: Tree
-  readonly newer: Tree
-  /** The cluster version that only `newer` supports. */
-  readonly clusterVersion: number
+export type UpgradeOptions = UpgradePath & {
   readonly seed: number
   readonly rate: number
   readonly folder: string
@@ -175,15 +171,12 @@ class UpgradeRun {
     )
     this.heldClusterVersion = undefined
     await this.restartWithVersion(returns, newer)
-    await this.runStep('the cluster version rises, and all replicas apply its rules', () =>
-      this.waitForClusterVersion(clusterVersion),
-    )
+    await this.runStep('the cluster version rises', () => this.waitForClusterVersion(clusterVersion))
     await this.runStep('the table grows', () => replicas.waitForCapacity(GROWN_MEMORY_MIB))
     await this.assertDowngradeRejected((await this.followers())[0]!)
     await this.transferLeadership((await this.followers())[0]!)
   }
 
-  /** Also checks that the replicas apply the rules of that version. */
   private async waitForClusterVersion(clusterVersion: number): Promise<void> {
     await until(`all replicas reach cluster version ${clusterVersion}`, RECOVERY_TIMEOUT_MS, async () => {
       const all = await Promise.all(this.replicas.all.map((each) => this.replicas.status(each)))
@@ -191,7 +184,7 @@ class UpgradeRun {
     })
     for (const replica of this.replicas.all) {
       const { settings } = await replica.control<{ settings: { numwantMax: number } }>('GetSettings')
-      assertRuleOfVersion(clusterVersion, settings)
+      assertNextRule(clusterVersion, settings)
     }
   }
 

@@ -95,8 +95,8 @@ export class Deployment implements AsyncDisposable {
         memory: '16MiB',
         'trusted-proxies': '127.0.0.1/32',
         'full-scrape': 'on',
-        // The recorded responses are those of the recorded cluster version.
-        'raise-cluster-version-after': 'never',
+        // The recorded responses are those of the recorded cluster version, which was its release's highest.
+        'raise-cluster-version-after': '24h',
       })
       const tracker = startTracker({
         commandPrefix: tapDir === undefined ? [] : tap,
