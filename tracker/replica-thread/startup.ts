@@ -84,6 +84,8 @@ function createBootstrap(
     sendQuery: (address, query) => network!.queryReplicaAt(address, query),
     randomUint32: () => randomBytes(4).readInt32LE(),
     maxClusterVersion,
+    // A shard that is added while a release is on trial must be able to roll back with the others.
+    ...(options.raiseClusterVersionAfterMs === Infinity && { initialClusterVersion: MIN_CLUSTER_VERSION }),
     createBootstrapRecord: (clusterId, clusterVersion): BootstrapRecord => {
       const words = toWords(randomBytes(24))
       return {
@@ -92,9 +94,7 @@ function createBootstrap(
         idKey: [words[0]!, words[1]!],
         limits: options.bootstrapLimits ?? tableLimitsForMemory(memoryBytes, options.peerDetails),
         settings: options.bootstrapSettings,
-        // A shard that is added while a release is on trial must be able to roll back with the others.
-        clusterVersion:
-          options.raiseClusterVersionAfterMs === Infinity ? MIN_CLUSTER_VERSION : clusterVersion,
+        clusterVersion,
         ...(shard === 0 ? {} : { shard }),
       }
     },

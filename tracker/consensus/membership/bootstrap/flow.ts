@@ -60,6 +60,8 @@ export type BootstrapOptions = {
   readonly randomUint32: () => number
   /** The highest cluster version that this replica supports. */
   readonly maxClusterVersion: number
+  /** The version of a new, empty cluster. The default is the highest that all initial members support. */
+  readonly initialClusterVersion?: number
   /** Creates the state machine's bootstrap record for a new cluster at version `clusterVersion`. */
   readonly createBootstrapRecord: (clusterId: string, clusterVersion: number) => unknown
   /**
@@ -141,7 +143,7 @@ export class Bootstrap {
         continue
       }
       if (step.kind === 'create') {
-        await this.createCluster(step.members, step.clusterVersion)
+        await this.createCluster(step.members, this.options.initialClusterVersion ?? step.clusterVersion)
         continue
       }
       if (step.kind === 'join' && restore !== null) this.skipRestore(restore)
