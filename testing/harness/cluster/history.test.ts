@@ -159,6 +159,16 @@ test('a rejected join must not take effect', () => {
   builder.assertViolation(/a valid connection ID was rejected/)
 })
 
+test('a join may take effect although its retry is rejected', () => {
+  const builder = new HistoryBuilder()
+  const peer = builder.addPeer()
+  const first = builder.makeAnnounce(peer, EVENT_STARTED, 0)
+  builder.recordRejection(builder.makeAnnounce(peer, EVENT_STARTED, 1000))
+  builder.history.recordTimeout(first)
+  builder.recordScrape(7000, 0, 1)
+  builder.assertViolation()
+})
+
 test('checks seeder, leecher and completion counts', () => {
   const builder = new HistoryBuilder()
   const [one, two] = [builder.addPeer(), builder.addPeer(true)]

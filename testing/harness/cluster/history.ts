@@ -216,8 +216,8 @@ export class History {
     this.errors.set(message, (this.errors.get(message) ?? 0) + 1)
     if (/connection/i.test(message)) this.recordViolation(`a valid connection ID was rejected: ${message}`)
     if (peer === undefined || late) return
-    // The rejected request had no effect on an existing peer, but marking its state as unknown is safe.
-    if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.outcomeUnknown)
+    // The rejected request had no effect, but another one may have. Marking the state as unknown is safe.
+    if (event === EVENT_STOPPED || peer.sinceMs !== Infinity || peer.outcomeUnknown || peer.waiting > 0)
       peer.outcomeUnknown = true
     else peer.hasAnnounced = false
     if (event === EVENT_STOPPED) peer.mayLeave = true
