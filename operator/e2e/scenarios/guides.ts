@@ -338,7 +338,7 @@ export const restoreScenario = scenarioAfterInstall(
       ])
     await waitForShards()
     await ctl('token add saved --role reader')
-    const passkey = /\/(\w+)\/announce/.exec(await ctl('passkeys add alice'))![1]
+    const passkey = /\/([\w-]+)\/announce/.exec(await ctl('passkeys add alice'))![1]
     const expectCondition = (object: string, type: string, reason: string) =>
       waitFor(`${object} is ${reason}`, 120, async () => {
         const found = await release.field(
