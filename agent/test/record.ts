@@ -1,6 +1,6 @@
 // Records the data directories that this tree's agent writes, as testdata/VERSION.tar.gz:
 //
-//   node agent/test/record.ts
+//   npx node agent/test/record.ts
 //
 // The agent downloads SONG, creates its short link, pairs a phone and fetches one piece of FILM. `killed` is
 // its data directory as a crash would leave it then, and `stopped` follows a clean stop. `files` has the

@@ -1,6 +1,6 @@
 // Records what this tree writes and serves, as testdata/VERSION.tar.zst:
 //
-//   node tracker/test/previous-release/record.ts
+//   npx node tracker/test/previous-release/record.ts
 //
 // Never record a release again to make a test pass.
 
