@@ -2,7 +2,7 @@
 // left, and must know which other torrents use its files. Two torrents may share a file if they have a file
 // key in common (see `TorrentFiles.listFileKeys`).
 
-import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { limitConcurrency, shareNextCall } from '@skep/runtime/concurrency.ts'
 import { PerDisk } from '../storage/fs/mount-points.ts'
 import type { TorrentRecord } from './state/record.ts'
 import type { MoveTarget, TorrentFiles } from './torrent-files.ts'
@@ -22,8 +22,8 @@ export class FileClaims {
   /** For each file key, the latest claim. It resolves at its release. */
   private readonly latestClaims = new Map<string, Promise<void>>()
   // Concurrent claims share their work. Otherwise each pair of torrents would cost disk accesses.
-  private readonly listing = new Map<Claimant, Promise<Set<string>>>()
-  private readonly settling = new Map<Claimant, Promise<void>>()
+  private readonly listKeys = sharePerTorrent(fileKeysOf)
+  private readonly settleForDeletion = sharePerTorrent((torrent) => settleFiles(torrent, true))
   /** The pending claims of torrents that are in the middle of a move. */
   private readonly resuming = new Map<Claimant, Promise<() => void>>()
 
@@ -33,22 +33,21 @@ export class FileClaims {
 
   /** Resolves, with the function that releases the claim, once the torrent may move or delete its files. */
   acquire(torrent: Claimant, isForDeletion: boolean): Promise<() => void> {
+    const { resuming } = this
     const claim = () => this.waitForTurn(torrent, isForDeletion)
-    const resumesMove = !isForDeletion && torrent.record.previousFolders.length > 0
-    return resumesMove ? share(this.resuming, torrent, claim) : claim()
+    if (isForDeletion || torrent.record.previousFolders.length === 0) return claim()
+    return resuming.getOrInsertComputed(torrent, () => claim().finally(() => resuming.delete(torrent)))
   }
 
   private async waitForTurn(torrent: Claimant, isForDeletion: boolean): Promise<() => void> {
-    const { latestClaims, listing, settling, resuming } = this
+    const { latestClaims, resuming } = this
     const others = this.unsettledTorrentsBeside(torrent)
     const keysOfOthers: Set<string>[] = []
-    for (const other of others) keysOfOthers.push(await share(listing, other, () => fileKeysOf(other)))
+    for (const other of others) keysOfOthers.push(await this.listKeys(other))
     const keys = await fileKeysOf(torrent)
     for (const [i, other] of others.entries()) {
       if (keys.isDisjointFrom(keysOfOthers[i]!)) continue
-      await (isForDeletion
-        ? share(settling, other, () => settleFiles(other, true))
-        : settleFiles(other, false))
+      await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
       // An interrupted move claims first. Two of them must not wait for each other.
       if (!resuming.has(torrent)) await resuming.get(other)
     }
@@ -82,9 +81,10 @@ function fileKeysOf({ fileManager, work }: Claimant): Promise<Set<string>> {
   return fileManager!.listFileKeys(work.moveTargets)
 }
 
-/** Runs `work`, unless it is already running for this torrent. */
-function share<T>(running: Map<Claimant, Promise<T>>, torrent: Claimant, work: () => Promise<T>): Promise<T> {
-  return running.getOrInsertComputed(torrent, () => work().finally(() => running.delete(torrent)))
+/** Like `shareNextCall`, for each torrent. A call that is under way may have missed a new destination. */
+function sharePerTorrent<T>(work: (torrent: Claimant) => Promise<T>): typeof work {
+  const calls = new WeakMap<Claimant, () => Promise<T>>()
+  return (torrent) => calls.getOrInsertComputed(torrent, () => shareNextCall(() => work(torrent)))()
 }
 
 /**
