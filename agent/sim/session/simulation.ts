@@ -2,7 +2,6 @@
 // crashes and its disks are full, slow, missing or failing. Then the faults end, and everything must come to
 // rest. In a second kind of run, the disks are small and some torrents have no source (space.ts).
 
-import { setImmediate as turn } from 'node:timers/promises'
 import { MemberClock } from '@skep/testing/sim/clock.ts'
 import { type Facts, nextStep, type Step } from '../../session/plan/plan.ts'
 import { parseMagnetLink } from '../../session/sources.ts'
@@ -13,7 +12,7 @@ import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { CANARIES, type Canary, type CanaryName } from './canaries.ts'
 import { SimulatedProcess } from './process.ts'
 import { LimitedDisks } from './space.ts'
-import { useVirtualTimers } from './timers.ts'
+import { turn, useVirtualTimers } from './timers.ts'
 import { type SimulatedTorrent, TORRENTS, torrentOf } from './torrents.ts'
 import { DISKS, PIECES, World } from './world.ts'
 

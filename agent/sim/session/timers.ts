@@ -5,6 +5,9 @@ import { syncBuiltinESMExports } from 'node:module'
 import timers from 'node:timers/promises'
 import type { MemberClock, Timer } from '@skep/testing/sim/clock.ts'
 
+/** Resolves after a turn of the real event loop, also while the timers are replaced. */
+export const turn = timers.setImmediate
+
 /** Replaces the timers until the result is disposed. `statfs` reports free space at once. */
 export function useVirtualTimers(clock: MemberClock): Disposable {
   const schedule = (repeats: boolean) => (run: () => void, ms: number) => {
@@ -19,6 +22,8 @@ export function useVirtualTimers(clock: MemberClock): Disposable {
     return { refresh, cancel: () => clock.cancel(timer) }
   }
   const cancel = (timer?: { cancel(): void }): void => timer?.cancel()
+  const sleep = (ms: number, value: unknown) =>
+    new Promise((resolve) => clock.after(ms, () => resolve(value)))
   const replacements: [object, object][] = [
     [
       globalThis,
@@ -32,8 +37,9 @@ export function useVirtualTimers(clock: MemberClock): Disposable {
     [
       timers,
       {
-        setTimeout: (ms: number, value: unknown) =>
-          new Promise((resolve) => clock.after(ms, () => resolve(value))),
+        setTimeout: sleep,
+        // On the real event loop, the work of a process would continue after its crash.
+        setImmediate: (value: unknown) => sleep(0, value),
       },
     ],
     [fs, { statfs: async () => ({ bavail: 2 ** 30, bsize: 4096, blocks: 2 ** 30 }) }],
