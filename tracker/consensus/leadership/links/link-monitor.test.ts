@@ -156,6 +156,19 @@ test('a brief interruption leaves no trace, and a fault is forgotten after an ho
   assert.deepEqual(run(10_000), atBothEnds('good, faults: 0'))
 })
 
+test('a link has the faults that either end has recorded, and counts once what both have', () => {
+  const { run, monitors, now } = startPair()
+  const faultCounts = () => monitors.map((monitor) => monitor.allLinks(now())(1, 2).faultAgesMs.length)
+  run(3000, DOWN)
+  run(60_000)
+  assert.deepEqual(faultCounts(), [1, 1])
+  for (const [i, monitor] of monitors.entries()) {
+    monitor.recordOf(2 - i)!.recordFault(now())
+    run(60_000)
+  }
+  assert.deepEqual(faultCounts(), [3, 3])
+})
+
 test('probes that wait behind a snapshot do not count', () => {
   const { run, state } = startPair()
   state.isSnapshotMoving = true

@@ -3,7 +3,7 @@
 
 import { LINK_CAUSES, LINK_STATES } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../../transport/frames/types.ts'
-import { LinkRecord, PROBE_INTERVAL } from './link-record.ts'
+import { LinkRecord, MAX_REMEMBERED_FAULTS, PROBE_INTERVAL } from './link-record.ts'
 import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type LinkReport } from './probe.ts'
 
 /**
@@ -11,6 +11,8 @@ import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type Lin
  * other channels carry small probes, so that a path which loses large packets still passes small requests.
  */
 const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
+/** Two ends have recorded the same fault if it has ended for both within this time. */
+const SAME_FAULT_MS = 10_000
 
 /** A link as both of its ends have measured it. The worse result counts. */
 export type LinkQuality = Omit<LinkMeasurement, 'id' | 'rttMs'>
@@ -199,8 +201,6 @@ export class LinkMonitor {
 function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
   const worse = (key: 'state' | 'usability') =>
     LINK_STATES.findLast((state) => state === a[key] || state === b[key])!
-  // An end that has restarted has forgotten the earlier faults.
-  const [longer, shorter] = a.faultAgesMs.length > b.faultAgesMs.length ? [a, b] : [b, a]
   return {
     state: worse('state'),
     usability: worse('usability'),
@@ -208,7 +208,20 @@ function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
     delaysRequests: a.delaysRequests || b.delaysRequests,
     badMs: Math.max(a.badMs, b.badMs),
     goodMs: Math.min(a.goodMs, b.goodMs),
-    faultAgesMs: longer.faultAgesMs.map((ms, i) => Math.min(ms, shorter.faultAgesMs[i] ?? ms)),
+    faultAgesMs: mergeFaultAges(a.faultAgesMs, b.faultAgesMs),
     transferCount: a.transferCount + b.transferCount,
   }
+}
+
+/**
+ * Returns the ages of the faults that either end remembers, newest first. An end forgets its faults when it
+ * restarts, and only one end records an election or a failed transfer.
+ */
+function mergeFaultAges(one: readonly number[], other: readonly number[]): number[] {
+  const unmatched = [...other]
+  const merged = one.map((ms) => {
+    const i = unmatched.findIndex((otherMs) => Math.abs(otherMs - ms) < SAME_FAULT_MS)
+    return i < 0 ? ms : Math.min(ms, ...unmatched.splice(i, 1))
+  })
+  return [...merged, ...unmatched].sort((a, b) => a - b).slice(0, MAX_REMEMBERED_FAULTS)
 }
