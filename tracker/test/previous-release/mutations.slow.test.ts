@@ -16,8 +16,9 @@ import { NetworkKeys } from '../../consensus/transport/psk.ts'
 import { TcpTransport } from '../../consensus/transport/tcp.ts'
 import { ShardChannels } from '../../shard/transport/channels.ts'
 import { ShardLinks } from '../../shard/transport/links.ts'
-import { SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
-import { decodeShardEntry, type ShardCommand, shardEntry } from '../../swarm/slots/commands.ts'
+import { decodeJsonEntry, jsonEntry, SHARD_ENTRY_KIND } from '../../swarm/entries/entry.ts'
+import { toBytes } from '../../swarm/records/record.ts'
+import { decodeShardEntry, shardEntry } from '../../swarm/slots/commands.ts'
 import { MAX_CLUSTER_VERSION } from '../../swarm/table/cluster-version.ts'
 import { monotonicMs } from '../../threads/state.ts'
 import { createTempDir } from '../fixtures/process.ts'
@@ -246,15 +247,16 @@ test('a malformed entry from another shard does not reach the log', async (t) =>
     .map(({ payload }) => decodeShardEntry(new Int32Array(Uint8Array.from(payload!).buffer)))
   const byKind = new Map(entries.map((each) => [`${each[0].action} ${(each[0] as Json).kind}`, each]))
   for (const [command, payload] of byKind.values()) {
-    for (const mutated of mutationsOf(command)) {
+    const entry = shardEntry(command, payload)
+    for (const mutated of mutationsOf(decodeJsonEntry(new Int32Array(Uint8Array.from(entry).buffer)))) {
       // A shard applies only the part of a configuration that follows its last one.
       const { tag } = (await control(callOf('config'))).result
       const next =
         'after' in command && mutated?.after === command.after ? { ...mutated, after: tag } : mutated
-      await control(callOf('commit'), shardEntry((next ?? null) as ShardCommand, payload))
+      const mutatedEntry = Buffer.concat([jsonEntry(SHARD_ENTRY_KIND, next ?? null), toBytes(payload)])
+      await control(callOf('commit'), mutatedEntry)
       await assertAlive(next)
     }
-    const entry = shardEntry(command, payload)
     for (const damaged of [entry.subarray(0, 20), entry.with(0, SHARD_ENTRY_KIND + 100), entry.with(15, 1)])
       assert.match(await control(callOf('commit'), damaged), /malformed/)
   }
