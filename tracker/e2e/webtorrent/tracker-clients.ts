@@ -86,7 +86,8 @@ async function testSwarm(packages: string, urls: readonly string[], infoHash: st
   await Promise.all([ann, bob].map((client) => new Promise<void>((done) => client.destroy(done))))
   const hasConnected = messages !== undefined
   // The client may also report the failed handshake that the caller retries.
-  const isHandshakeFailure = (message: string) => !hasConnected && message.includes('Ice connection')
+  const isHandshakeFailure = (message: string) =>
+    !hasConnected && /Ice connection|without ICE transport/.test(message)
   assert.deepEqual(
     failures.filter((message) => !isHandshakeFailure(message)),
     [],
