@@ -16,6 +16,8 @@ import type { Leader } from './leader.ts'
 const PASSKEY_NAME = 'crowd'
 /** Time after which every serving member has applied a new setting. */
 const MAX_SETTING_PROPAGATION_MS = 3000
+/** Each client that starts can leave a session behind, and a passkey may hold 1,024 in a simulated table. */
+const MAX_PASSKEY_STARTS = 1000
 
 export type ByteTotals = { downloadedBytes: number; uploadedBytes: number }
 
@@ -36,6 +38,7 @@ export class SimulatedPasskey {
    */
   private wasEnabledAfterBootstrap = false
   private availableSinceMs = Number.POSITIVE_INFINITY
+  private startCount = 0
 
   /** The leader's periodic task: enables passkeys and creates one. */
   enableAndCreatePasskey(leader: Leader): void {
@@ -69,9 +72,9 @@ export class SimulatedPasskey {
     this.passkeyText = encodePasskey({ ...passkey, signingKey: signingKey!, keyGeneration })
   }
 
-  /** Returns the passkey for a client that starts now, or null if there is none yet. */
+  /** Returns the passkey for a client that starts now, or null if that client stays anonymous. */
   passkeyForNewClient(nowMs: number): string | null {
-    if (this.passkeyText === null) return null
+    if (this.passkeyText === null || ++this.startCount > MAX_PASSKEY_STARTS) return null
     this.availableSinceMs = Math.min(this.availableSinceMs, nowMs)
     return this.wasEnabledAfterBootstrap && nowMs < this.availableSinceMs + MAX_SETTING_PROPAGATION_MS
       ? null
@@ -107,7 +110,7 @@ export class ClientByteCounter {
       this.isStartedEventAcknowledged = false
       this.reportedTotals = { downloadedBytes: 0, uploadedBytes: 0 }
       this.acknowledgedTotals = { downloadedBytes: 0, uploadedBytes: 0 }
-      if (passkey !== null) this.peerId = random.bytes(20)
+      if (passkey !== null || this.announceUrlData.length > 0) this.peerId = random.bytes(20)
       this.announceUrlData = Buffer.from(passkey === null ? '' : `/announce?t=${passkey}`)
     } else if (this.isStartedEventAcknowledged && this.announceUrlData.length > 0) {
       reportedTotals.downloadedBytes += random.below(1000)

@@ -21,7 +21,7 @@ const HEALTHY_PERIOD_RANGE_MS = [3000, 6000] as const
 const [MAX_ELECTIONS_IN_FIRST_MINUTE, MAX_ELECTIONS_PER_HALF_HOUR] = [2, 5]
 const [MINUTE_MS, HALF_HOUR_MS] = [60_000, 1_800_000]
 /** Long enough for the first back-off to end. */
-export const MIN_INTERMITTENT_RUN_MS = 80_000
+const MIN_INTERMITTENT_RUN_MS = 80_000
 /** Time by which `--prefer-highest` has had its effect. */
 const PREFERRED_LEADER_WAIT_MS = 10_000
 /** With slower disks, most changes time out even if there is a leader. */

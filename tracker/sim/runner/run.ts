@@ -9,7 +9,7 @@ import type { EventKind } from '../env/trace.ts'
 import type { InjectedBug } from '../host.ts'
 import { SimulatedImport } from '../passkeys.ts'
 import { describePlan, type Fault, FaultInjector, type FaultPlan, randomFaultPlan } from './faults.ts'
-import { LivenessScenario, MIN_INTERMITTENT_RUN_MS } from './liveness.ts'
+import { LivenessScenario } from './liveness.ts'
 import { clusterOptionsOf, type Plan, PlannedScenario, planOf } from './planned.ts'
 import { SequenceScenario } from './sequences.ts'
 
@@ -118,11 +118,8 @@ export async function runSimulation(options: RunOptions): Promise<SimulationResu
   const { checkers, trace, clock } = cluster
   // Use a separate random generator, so that these choices do not shift the run's other draws.
   const features = new Random(~options.seed)
-  // Each join opens a session, so thousands of them would fill the small accounting tables.
-  const hasManyJoins =
-    plannedWork !== null ||
-    (mode === 'intermittent' && options.faultPeriodTicks * RAFT_TICK_MS > MIN_INTERMITTENT_RUN_MS)
-  cluster.sharedPasskey.enabled = features.chance(0.6) && !hasManyJoins
+  // The joins of the planned mode would fill the small accounting tables.
+  cluster.sharedPasskey.enabled = features.chance(0.6) && plannedWork === null
   cluster.sharedPasskey.import = features.chance(0.4) ? new SimulatedImport() : null
   if (plannedWork === null) {
     cluster.startNodesAndClients()
