@@ -7,15 +7,6 @@ import { simulateSession } from './simulation.ts'
 
 const MAX_SEEDS_PER_CANARY = 1000
 
-// These races have no scripted test. A change of the simulator can turn each seed into another run.
-for (const [seed, behavior] of [
-  [354, 'a complete torrent streams while it waits for the state'],
-  [420, 'a stream does not fail after its torrent has left the queue'],
-  [2983, 'a deletion keeps the file of a torrent whose move fails meanwhile'],
-  [5959, 'a deletion keeps the file at the destination of a torrent whose move cannot be saved'],
-] as const)
-  test(behavior, async () => assert.equal((await simulateSession(seed)).violation, null))
-
 test('downloads, uploads and moves share small disks', async () => {
   for (let seed = 1; seed <= 8; seed++)
     assert.equal((await simulateSession(seed, undefined, true)).violation, null, `seed ${seed}`)

@@ -34,10 +34,24 @@ export async function simulateSession(
   return simulation.world
 }
 
-class SessionSimulation {
+/** Runs `script` instead of random actions. The seed determines only how long each access takes. */
+export async function simulateScript(
+  seed: number,
+  script: (simulation: SessionSimulation) => Promise<void>,
+): Promise<World> {
+  const simulation = new SessionSimulation(seed, undefined, false)
+  using _ = useVirtualTimers(simulation.processClock)
+  simulation.world.files.clear()
+  await simulation.start()
+  await script(simulation)
+  await simulation.advance(SETTLE_MS)
+  return simulation.world
+}
+
+export class SessionSimulation {
   readonly world: World
   readonly processClock: MemberClock
-  private process!: SimulatedProcess
+  process!: SimulatedProcess
   private readonly queue
   private readonly space: LimitedDisks | null
   private readonly canary: Canary | undefined
@@ -112,7 +126,7 @@ class SessionSimulation {
       )
   }
 
-  private async advance(ms: number, isDone = () => false): Promise<void> {
+  async advance(ms: number, isDone = () => false): Promise<void> {
     const { clock } = this.world
     const endMs = clock.now() + ms
     do {
@@ -123,7 +137,7 @@ class SessionSimulation {
     clock.advance(endMs - clock.now())
   }
 
-  private async start(): Promise<void> {
+  async start(): Promise<void> {
     this.process = new SimulatedProcess(this.world, this.space, this.queue, (facts) => this.plan(facts))
     await this.process.session.loadAndStartTorrents()
   }
@@ -186,7 +200,7 @@ class SessionSimulation {
   }
 
   /** A command may be refused, but it must end. */
-  private track(name: string, result: Promise<unknown>): void {
+  track(name: string, result: Promise<unknown>): void {
     const command = { name }
     this.world.log(`> ${name}`)
     this.pending.add(command)
@@ -263,7 +277,7 @@ class SessionSimulation {
   }
 
   /** A slow reader must get all bytes, unless the torrent is removed or some are not on a working disk. */
-  private async stream(torrent: TorrentHandle): Promise<void> {
+  async stream(torrent: TorrentHandle): Promise<void> {
     const { world, process } = this
     const label = process.labelOf(torrent)
     const { data, source } = torrentOf(torrent.record.infoHash)
