@@ -3,7 +3,7 @@
 
 import { LINK_CAUSES, LINK_STATES } from '@skep/wire/tracker/links.ts'
 import { BULK_CHANNEL, CHANNELS, type Channel, CONTROL_CHANNEL } from '../../transport/frames/types.ts'
-import { LinkRecord, MAX_REMEMBERED_FAULTS, PROBE_INTERVAL } from './link-record.ts'
+import { isSameFault, LinkRecord, MAX_REMEMBERED_FAULTS, PROBE_INTERVAL } from './link-record.ts'
 import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type LinkReport } from './probe.ts'
 
 /**
@@ -11,8 +11,6 @@ import { decodeProbe, encodeProbe, type Handover, type LinkMeasurement, type Lin
  * other channels carry small probes, so that a path which loses large packets still passes small requests.
  */
 const [ETHERNET_PROBE_BYTES, JUMBO_PROBE_BYTES] = [1500, 9216]
-/** Two ends have recorded the same fault if it has ended for both within this time. */
-const SAME_FAULT_MS = 10_000
 
 /** A link as both of its ends have measured it. The worse result counts. */
 export type LinkQuality = Omit<LinkMeasurement, 'id' | 'rttMs'>
@@ -220,7 +218,7 @@ function worseOf(a: LinkQuality, b: LinkQuality): LinkQuality {
 function mergeFaultAges(one: readonly number[], other: readonly number[]): number[] {
   const unmatched = [...other]
   const merged = one.map((ms) => {
-    const i = unmatched.findIndex((otherMs) => Math.abs(otherMs - ms) < SAME_FAULT_MS)
+    const i = unmatched.findIndex((otherMs) => isSameFault(ms, otherMs))
     return i < 0 ? ms : Math.min(ms, ...unmatched.splice(i, 1))
   })
   return [...merged, ...unmatched].sort((a, b) => a - b).slice(0, MAX_REMEMBERED_FAULTS)

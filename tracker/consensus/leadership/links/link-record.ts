@@ -28,6 +28,12 @@ const STUCK_AFTER = 4
 
 const FAULT_MEMORY_MS = 3_600_000
 export const MAX_REMEMBERED_FAULTS = 3
+const SAME_FAULT_MS = 10_000
+
+/** True if two faults have ended so close together that they count as one. */
+export function isSameFault(ageMs: number, otherAgeMs: number): boolean {
+  return Math.abs(ageMs - otherAgeMs) < SAME_FAULT_MS
+}
 
 /** Returns the unit of the durations above. A keepalive below 1 s does not shorten them. */
 export function timeUnitMs(keepaliveMs: number): number {

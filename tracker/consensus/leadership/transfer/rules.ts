@@ -6,6 +6,7 @@
 
 import { type Connectivity, priorityOf, reachesMajority } from '../links/connectivity.ts'
 import type { LinkQuality } from '../links/link-monitor.ts'
+import { isSameFault } from '../links/link-record.ts'
 
 /** A link with heavy packet loss is sometimes good, but hardly ever for this long. */
 const CONFIRMATION_MS = 4000
@@ -15,8 +16,6 @@ const REPAIR_WAITS_MS = [0, CONFIRMATION_MS, 300_000, 1_500_000]
 const MAX_URGENT_WAIT_MS = 60_000
 /** How long a link must work before a transfer to the highest ID, after 0, 1, 2 or more faults. */
 const HOLDS_MS = [0, 60_000, 300_000, 1_500_000]
-/** A fault that has ended within this time still counts as the present one. */
-const PRESENT_FAULT_MS = 10_000
 
 /** Another voter, as the leader sees it. */
 export type Voter = {
@@ -184,9 +183,7 @@ function holdOf({ voterIds, linkBetween }: LeaderView, targetId: number, id: num
   const [ageMs = 0] = faultAgesMs
   // If all links of `id` failed together, that member was at fault and not the target.
   const isTargetInnocent = voterIds.every(
-    (other) =>
-      other === id ||
-      Math.abs((linkBetween(id, other).faultAgesMs[0] ?? Infinity) - ageMs) < PRESENT_FAULT_MS,
+    (other) => other === id || isSameFault(linkBetween(id, other).faultAgesMs[0] ?? Infinity, ageMs),
   )
   const faultCount = isTargetInnocent ? Math.min(1, faultAgesMs.length) : faultAgesMs.length
   // A voter that stays down is no obstacle either.
