@@ -9,6 +9,7 @@ import { type Claimant, FileClaims } from './claims.ts'
 function torrentIn(folder: string, isChecked: boolean) {
   const torrent = {
     record: { folder, paused: true, previousFolders: [] },
+    lifecycle: { failure: null },
     work: { isRelocating: false, moveTargets: [] },
     fileManager: {
       outline: { files: [{ lengthBytes: 1 }] },

@@ -4,11 +4,13 @@
 
 import { limitConcurrency, shareNextCall } from '@skep/runtime/concurrency.ts'
 import { PerDisk } from '../storage/fs/mount-points.ts'
+import type { Lifecycle } from './plan/lifecycle.ts'
 import type { TorrentRecord } from './state/record.ts'
 import type { MoveTarget, TorrentFiles } from './torrent-files.ts'
 
 export type Claimant = {
   readonly record: TorrentRecord
+  readonly lifecycle: Lifecycle
   readonly fileManager: TorrentFiles | null
   readonly work: { readonly isRelocating: boolean; readonly moveTargets: readonly MoveTarget[] }
   whenIdle(): Promise<void>
@@ -18,6 +20,8 @@ export type Claimant = {
 export class FileClaims {
   /** Each disk runs one removal at a time, so that removing a library needs little memory. */
   readonly removals = new PerDisk(() => limitConcurrency(1))
+  /** For a torrent that has claimed its files to delete them, the reason why they must stay. */
+  readonly deletionObstacles = new WeakMap<Claimant, string>()
   private readonly torrents: ReadonlyMap<string, Claimant>
   /** For each file key, the latest claim. It resolves at its release. */
   private readonly latestClaims = new Map<string, Promise<void>>()
@@ -47,7 +51,12 @@ export class FileClaims {
     const keys = await fileKeysOf(torrent)
     for (const [i, other] of others.entries()) {
       if (keys.isDisjointFrom(keysOfOthers[i]!)) continue
-      await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
+      const problem = await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
+      if (isForDeletion && problem !== undefined)
+        this.deletionObstacles.set(
+          torrent,
+          `"${other.record.name}" may use them, and cannot be checked: ${problem}`,
+        )
       // An interrupted move claims first. Two of them must not wait for each other.
       if (!resuming.has(torrent)) await resuming.get(other)
     }
@@ -89,9 +98,10 @@ function sharePerTorrent<T>(work: (torrent: Claimant) => Promise<T>): typeof wor
 
 /**
  * Waits for a torrent's first check or its interrupted move. Until then, it is unknown which files it needs.
- * A deletion also has a torrent checked that was added paused.
+ * A deletion also has a torrent checked that was added paused. Resolves with the message of the failure, if
+ * one keeps the torrent unchecked.
  */
-async function settleFiles(torrent: Claimant, isForDeletion: boolean): Promise<void> {
+async function settleFiles(torrent: Claimant, isForDeletion: boolean): Promise<string | undefined> {
   const files = torrent.fileManager!
   const isUnchecked = (): boolean => files.ledger.files.length === 0
   if (torrent.work.isRelocating) await torrent.whenIdle()
@@ -100,4 +110,6 @@ async function settleFiles(torrent: Claimant, isForDeletion: boolean): Promise<v
   if (files.ledger.hasFinalPaths || !(await findsFiles().catch(() => true))) return
   await torrent.whenIdle()
   if (isForDeletion && isUnchecked()) await Promise.allSettled([torrent.requestRecheck(), torrent.whenIdle()])
+  const { failure, isEnding } = torrent.lifecycle
+  return isUnchecked() && !isEnding ? failure?.problem.message : undefined
 }

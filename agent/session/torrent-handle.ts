@@ -419,7 +419,12 @@ export class TorrentHandle {
       if (deleteData) await this.model.updateRecordQuietly({ removing: true })
       this.model.markRemoved()
       const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
-      const deletion = deleteData ? await files?.deleteDataFiles(includeAdopted).catch(failed) : null
+      const deleteFiles = async (): Promise<FileDeletionResult | undefined> => {
+        const obstacle = claims.deletionObstacles.get(this)
+        if (obstacle !== undefined) throw new Error(obstacle)
+        return await files?.deleteDataFiles(includeAdopted)
+      }
+      const deletion = deleteData ? await deleteFiles().catch(failed) : null
       const leftover = deleteData ? null : await files?.encodeLeftover().catch(() => null)
       await files?.releaseOwnership()
       await this.context.recordStore.delete(this.record.infoHash, leftover ?? null).catch((cause: Error) => {

@@ -41,8 +41,10 @@ export class SimulatedFiles {
   readonly hasConflict = false
   /** True from the start of a check until the store has closed. */
   isOpen = false
-  /** True once a check has failed or was interrupted, so that the torrent's file is unknown. */
+  /** True once a check was interrupted or lacked its disk, so that the torrent's file is unknown. */
   wasCheckSpoiled = false
+  /** True once a check has failed in another way. A move then takes the file, but a deletion keeps it. */
+  hasCheckFailed = false
   /** True if the torrent was paused while another waited for it. A move does not have it checked then. */
   wasPaused = false
   /** How many checks may still repair the file: one for each `verify --overwrite` since the last pause. */
@@ -209,7 +211,8 @@ export class SimulatedFiles {
       return this.entry!.pieces
     } catch (error) {
       this.isOpen = false
-      this.wasCheckSpoiled = true
+      if (signal!.aborted || error instanceof DataUnavailableError) this.wasCheckSpoiled = true
+      else this.hasCheckFailed = true
       throw error
     }
   }
@@ -364,7 +367,9 @@ export class SimulatedFiles {
   async releaseOwnership(): Promise<void> {
     this.world.check(!this.isOpen, `${this.label} is removed while its files are open`)
     // A removal without data gives up a file that it has inherited meanwhile, too.
-    if (this.file && !this.owner.record.removing) this.file.mayRemain = true
+    const { record, shared } = this.owner
+    if (this.file && (!record.removing || shared.claims.deletionObstacles.has(this.owner)))
+      this.file.mayRemain = true
     this.process.allFiles.delete(this)
   }
 }

@@ -327,7 +327,7 @@ export class SimulatedProcess {
         this.expectedPathOf(other) === path &&
         other.record.name === file!.content &&
         !theirs.wasCheckSpoiled &&
-        (isDeletion || !theirs.wasPaused)
+        (isDeletion || !(theirs.wasPaused || theirs.hasCheckFailed))
       const isNeeded = theirs.entry ? theirs.contentPath === path : hasClaim
       this.world.check(!isNeeded, `${label} takes ${path} from ${this.labelOf(other)}`)
     }

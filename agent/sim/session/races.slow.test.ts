@@ -46,6 +46,18 @@ for (const [place, incompleteDir] of [
     simulation.track('move', crossSeed.move('/b'))
   })
 
+testWithEachSeed('a deletion keeps the file of a torrent that cannot be checked', async (simulation) => {
+  const { world, process } = simulation
+  const owner = await add(simulation, 0, false)
+  await add(simulation, 1, true)
+  process.toldToStop.add(owner)
+  world.disks.set('/data', 'failing')
+  const removal = assert.rejects(process.session.remove([owner], true), /"film" may use them/)
+  await simulation.advance(DOWNLOAD_MS)
+  assert.ok(world.files.has('/a/film'))
+  await removal
+})
+
 testWithEachSeed('a stream does not fail after its torrent has started', async (simulation) => {
   const { world, process } = simulation
   const torrent = await add(simulation, 0, true)
