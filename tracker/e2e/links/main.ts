@@ -20,7 +20,7 @@ const command = suiteCommand(
 )
   .option('--large-packet-seconds <n>', 'Time for which all links lose large packets.', parseSeconds, 200)
   .option('--storm-seconds <n>', 'Time for which all links lose 25 % of their packets.', parseSeconds, 60)
-  .option('--jobs <n>', 'Number of clusters that run at once.', integerArgumentParser(1, names.length), 3)
+  .option('--jobs <n>', 'Number of faults that run at once.', integerArgumentParser(1, names.length), 3)
   .option('--tree <directory>', 'Installed checkout whose tracker is tested. Default: this one.')
 
 const { folder, options } = await enterSuite<Options>(command, { namespaces: 'required' })
@@ -28,9 +28,13 @@ const { sources } = await setUpTestNetwork(true, 0, 1)
 let lastHostNumber = 1
 const tree = options.tree === undefined ? THIS_TREE : treeAt(options.tree)
 
-describe('links', { ...NO_TIMEOUT, concurrency: options.jobs }, () => {
+describe('faults', { ...NO_TIMEOUT, concurrency: options.jobs }, () => {
   for (const [name, scenario] of Object.entries(SCENARIOS))
     declare(name, REPLICA_COUNT, (cluster) => scenario(cluster, options))
+})
+
+// Filling a cluster with peers takes two cores, so it would disturb the transfer of another scenario.
+describe('planned work', { ...NO_TIMEOUT, concurrency: 1 }, () => {
   for (const [name, { hostCount, run }] of Object.entries(PLANNED_SCENARIOS)) declare(name, hostCount, run)
 })
 
