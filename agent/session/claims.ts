@@ -52,11 +52,10 @@ export class FileClaims {
     for (const [i, other] of others.entries()) {
       if (keys.isDisjointFrom(keysOfOthers[i]!)) continue
       const problem = await (isForDeletion ? this.settleForDeletion(other) : settleFiles(other, false))
-      if (isForDeletion && problem !== undefined)
-        this.deletionObstacles.set(
-          torrent,
-          `"${other.record.name}" may use them, and cannot be checked: ${problem}`,
-        )
+      if (isForDeletion && problem !== undefined) {
+        const label = `"${other.record.name}" (${other.record.infoHash.slice(0, 8)})`
+        this.deletionObstacles.set(torrent, `the torrent ${label} may use them and is unchecked: ${problem}`)
+      }
       // An interrupted move claims first. Two of them must not wait for each other.
       if (!resuming.has(torrent)) await resuming.get(other)
     }
@@ -98,8 +97,8 @@ function sharePerTorrent<T>(work: (torrent: Claimant) => Promise<T>): typeof wor
 
 /**
  * Waits for a torrent's first check or its interrupted move. Until then, it is unknown which files it needs.
- * A deletion also has a torrent checked that was added paused. Resolves with the message of the failure, if
- * one keeps the torrent unchecked.
+ * A deletion also has a torrent checked that was added paused. If the torrent remains unchecked, it
+ * resolves with the reason.
  */
 async function settleFiles(torrent: Claimant, isForDeletion: boolean): Promise<string | undefined> {
   const files = torrent.fileManager!
@@ -111,5 +110,5 @@ async function settleFiles(torrent: Claimant, isForDeletion: boolean): Promise<s
   await torrent.whenIdle()
   if (isForDeletion && isUnchecked()) await Promise.allSettled([torrent.requestRecheck(), torrent.whenIdle()])
   const { failure, isEnding } = torrent.lifecycle
-  return isUnchecked() && !isEnding ? failure?.problem.message : undefined
+  return isUnchecked() && !isEnding ? (failure?.problem.message ?? 'its check was interrupted') : undefined
 }

@@ -421,7 +421,8 @@ export class TorrentHandle {
       const failed = (error: Error): FileDeletionResult => ({ deleted: 0, kept: [], error })
       const deleteFiles = async (): Promise<FileDeletionResult | undefined> => {
         const obstacle = claims.deletionObstacles.get(this)
-        if (obstacle !== undefined) throw new Error(obstacle)
+        if (obstacle !== undefined)
+          throw new Error(`they were kept in ${this.record.folder}, because ${obstacle}`)
         return await files?.deleteDataFiles(includeAdopted)
       }
       const deletion = deleteData ? await deleteFiles().catch(failed) : null

@@ -41,9 +41,9 @@ export class SimulatedFiles {
   readonly hasConflict = false
   /** True from the start of a check until the store has closed. */
   isOpen = false
-  /** True once a check was interrupted or lacked its disk, so that the torrent's file is unknown. */
+  /** True once a check has lacked its disk, so that the torrent's file is unknown. */
   wasCheckSpoiled = false
-  /** True once a check has failed in another way. A move then takes the file, but a deletion keeps it. */
+  /** True once a check has failed otherwise or was interrupted. Only a move may take the file then. */
   hasCheckFailed = false
   /** True if the torrent was paused while another waited for it. A move does not have it checked then. */
   wasPaused = false
@@ -211,7 +211,7 @@ export class SimulatedFiles {
       return this.entry!.pieces
     } catch (error) {
       this.isOpen = false
-      if (signal!.aborted || error instanceof DataUnavailableError) this.wasCheckSpoiled = true
+      if (error instanceof DataUnavailableError) this.wasCheckSpoiled = true
       else this.hasCheckFailed = true
       throw error
     }

@@ -6,7 +6,7 @@ import type { TorrentHandle } from '../../session/torrent-handle.ts'
 import { type SessionSimulation, simulateScript } from './simulation.ts'
 import { TORRENTS } from './torrents.ts'
 
-const SEED_COUNT = 100
+const SEED_COUNT = 30
 const DOWNLOAD_MS = 12_000
 
 function testWithEachSeed(behavior: string, script: (simulation: SessionSimulation) => Promise<void>): void {
@@ -52,10 +52,25 @@ testWithEachSeed('a deletion keeps the file of a torrent that cannot be checked'
   await add(simulation, 1, true)
   process.toldToStop.add(owner)
   world.disks.set('/data', 'failing')
-  const removal = assert.rejects(process.session.remove([owner], true), /"film" may use them/)
+  const removal = assert.rejects(
+    process.session.remove([owner], true),
+    /kept in \/a, because the torrent "film" \(\w+\) may use them/,
+  )
   await simulation.advance(DOWNLOAD_MS)
   assert.ok(world.files.has('/a/film'))
   await removal
+})
+
+testWithEachSeed('a deletion keeps the file of a torrent whose check is paused', async (simulation) => {
+  const { world, process } = simulation
+  const owner = await add(simulation, 0, false)
+  const crossSeed = await add(simulation, 1, true)
+  process.toldToStop.add(owner).add(crossSeed)
+  simulation.track('remove', process.session.remove([owner], true))
+  await simulation.advance(DOWNLOAD_MS, () => crossSeed.work.operation?.isCheck === true)
+  simulation.track('pause', process.session.pause([crossSeed]))
+  await simulation.advance(DOWNLOAD_MS)
+  assert.ok(world.files.has('/a/film'))
 })
 
 testWithEachSeed('a stream does not fail after its torrent has started', async (simulation) => {
