@@ -20,8 +20,11 @@ const MAX_SLOTS_PER_MIGRATION = { busy: 8, idle: 256 }
 const MAX_PEERS_PER_MIGRATION = 20_000
 /** Requests wait for frozen slots, and by default fail after 3.5 s. */
 const MAX_WAIT_MS = 3400
-/** The release, the merge and a waiting request follow the copy. They take as long as this many imports. */
-const IMPORTS_AFTER_COPY = 4
+/**
+ * A request also waits for the freeze, the release, the merge and its own commit. They take as long as this
+ * many imports.
+ */
+const IMPORTS_BESIDES_COPY = 4.5
 /** A migration gets the data for this share of the time in which it must be copied, up to the maximum. */
 const [PLANNED_SHARE, MAX_PLANNED_COPY_MS] = [0.8, 1800]
 /** The line's rate is unknown at first, so migrations begin small and grow. */
@@ -119,7 +122,7 @@ export class SlotMover {
 
   /** A longer copy is aborted, so that the waiting requests are served. */
   private get maxCopyMs(): number {
-    return MAX_WAIT_MS - IMPORTS_AFTER_COPY * this.importMs
+    return MAX_WAIT_MS - IMPORTS_BESIDES_COPY * this.importMs
   }
 
   /** Freezes the next slots for the target. Resolves with null if there are none, or they stay unfrozen. */
