@@ -23,7 +23,8 @@ function torrentIn(folder: string, isChecked: boolean) {
     },
     listingCount: 0,
     whenIdle: async () => {},
-    requestRecheck: async () => void (torrent.fileManager.ledger.hasFinalPaths = true),
+    requestRecheck: async () =>
+      void Object.assign(torrent.fileManager.ledger, { hasFinalPaths: true, files: [{}] }),
   }
   return torrent as typeof torrent & Claimant
 }
