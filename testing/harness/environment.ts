@@ -29,6 +29,12 @@ export function environmentWithoutSkepVariables(): NodeJS.ProcessEnv {
 }
 
 /**
+ * For the processes that run tests or simulations. With V8's small initial heap, they spend up to a fifth of
+ * their CPU time on full garbage collections.
+ */
+export const LARGE_INITIAL_HEAP_FLAG = '--initial-old-space-size=256'
+
+/**
  * For processes that allocate many large swarm tables and write little of each. Without a fixed threshold,
  * glibc serves them from its heap and zero-fills them, which takes time and makes them resident (mallopt(3)).
  */

@@ -6,7 +6,7 @@ import { availableParallelism } from 'node:os'
 import { join, matchesGlob, relative, resolve } from 'node:path'
 import { run } from 'node:test'
 import type { TestEvent } from 'node:test/reporters'
-import { MAP_LARGE_ALLOCATIONS } from '../harness/environment.ts'
+import { LARGE_INITIAL_HEAP_FLAG, MAP_LARGE_ALLOCATIONS } from '../harness/environment.ts'
 import { forEachConcurrent } from '../harness/wait.ts'
 import { EXIT_CODE_SKIPPED } from '../prerequisites.ts'
 import { ROOT } from '../project-files.ts'
@@ -111,7 +111,7 @@ async function* runProcess(files: readonly string[]): AsyncIterable<TestEvent> {
     // The process is started for the first file, and receives the others as arguments.
     files: files.slice(0, 1),
     argv: [...files.slice(1), ...options.suiteArgs],
-    ...(files.length > 1 && { execArgv: ['--test', '--test-isolation=none'] }),
+    execArgv: [LARGE_INITIAL_HEAP_FLAG, ...(files.length > 1 ? ['--test', '--test-isolation=none'] : [])],
     // The other files may start real trackers, which would inherit it.
     ...((files.length > 1 || matchesGlob(files[0]!, 'tracker/{sim,swarm}/**')) && {
       env: { ...process.env, ...MAP_LARGE_ALLOCATIONS },

@@ -5,14 +5,14 @@ import { type ChildProcess, fork } from 'node:child_process'
 import { once } from 'node:events'
 import { UsageError } from '@skep/runtime/command.ts'
 import { USAGE } from '@skep/runtime/exit-codes.ts'
-import { MAP_LARGE_ALLOCATIONS } from '@skep/testing/harness/environment.ts'
+import { LARGE_INITIAL_HEAP_FLAG, MAP_LARGE_ALLOCATIONS } from '@skep/testing/harness/environment.ts'
 import { withTimeout } from '@skep/testing/harness/wait.ts'
 import type { WorkerResponse } from '@skep/testing/sim/simulator.ts'
 
 /** A run that takes longer is assumed to hang. */
 const RUN_TIMEOUT_MS = 15 * 60_000
 /** Most of a run's allocations are short-lived. */
-const NODE_FLAGS = ['--max-semi-space-size=32']
+const LARGE_YOUNG_GENERATION_FLAG = '--max-semi-space-size=32'
 
 export class WorkerPool implements Disposable {
   /** True once the pool is disposed, which also fails the runs in progress. */
@@ -41,7 +41,10 @@ export class WorkerPool implements Disposable {
 
   private start(program: string): ChildProcess {
     const env = { ...process.env, ...MAP_LARGE_ALLOCATIONS }
-    const worker = fork(program, [], { execArgv: NODE_FLAGS, env })
+    const worker = fork(program, [], {
+      execArgv: [LARGE_INITIAL_HEAP_FLAG, LARGE_YOUNG_GENERATION_FLAG],
+      env,
+    })
     this.workers.add(worker)
     return worker.on('exit', () => this.workers.delete(worker))
   }
