@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { test } from 'node:test'
+import { fillDisk } from '@skep/testing/harness/disk.ts'
 import { APPLIED, REFUSED } from '../threads/outcome.ts'
 import { countSeeders, startTestReplica } from './fixtures/front-end.ts'
 
@@ -25,11 +26,6 @@ function mountSmallDisk(): { dir: string; remove(): void } | null {
       rmSync(dir, { recursive: true })
     },
   }
-}
-
-function fillDisk(ballast: string): void {
-  const { bavail, bsize } = statfsSync(dirname(ballast))
-  writeFileSync(ballast, Buffer.alloc(bavail * bsize))
 }
 
 test('on a full disk the replica rejects changes, keeps serving, and recovers when space is freed', async (t) => {

@@ -6,21 +6,19 @@ import { execFileSync } from 'node:child_process'
 import {
   chmodSync,
   chownSync,
-  closeSync,
   lstatSync,
   mkdirSync,
   mkdtempSync,
-  openSync,
   readdirSync,
   rmdirSync,
   rmSync,
   statSync,
   writeFileSync,
-  writeSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { fillDisk } from '@skep/testing/harness/disk.ts'
 import { estimateEntropyBits, MIN_KEY_ENTROPY_BITS } from '../admin/keys/key-warnings.ts'
 import {
   createTempDir,
@@ -129,19 +127,6 @@ async function expectStartupFailure(
   const { msg } = await tracker.waitForLog(/data directory/)
   assert.doesNotMatch(tracker.text(), /report this/)
   return { code, msg }
-}
-
-/** Writes to a file until the disk is full. */
-function fillDisk(path: string): void {
-  const file = openSync(path, 'w')
-  const bytes = Buffer.alloc(4096, 1)
-  try {
-    for (;;) writeSync(file, bytes)
-  } catch (error) {
-    assert.equal((error as NodeJS.ErrnoException).code, 'ENOSPC')
-  } finally {
-    closeSync(file)
-  }
 }
 
 test(

@@ -2,8 +2,9 @@
 // They run either on test hosts with the default ports, or on free loopback ports (`startLocal`).
 
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
+import { fillDisk } from '../disk.ts'
 import { dropTrafficTo, type Host, loopback } from '../network.ts'
 import { freePort } from '../ports.ts'
 import type { Flags, Program } from '../processes.ts'
@@ -325,21 +326,9 @@ export class Replicas {
 
   /** Fills the replica's disk with a ballast file, or deletes that file if `full` is false. */
   setDiskFull(replica: Replica, full: boolean): void {
-    const filler = join(replica.folder, 'ballast')
-    if (!full) {
-      rmSync(filler, { force: true })
-      return
-    }
-    for (let block = 1 << 20; block >= 4096; block >>= 1)
-      for (;;) {
-        const { bavail, bsize } = statfsSync(replica.folder)
-        if (bavail * bsize < block) break
-        try {
-          writeFileSync(filler, Buffer.alloc(block), { flag: 'a' })
-        } catch {
-          break
-        }
-      }
+    const ballast = join(replica.folder, 'ballast')
+    if (full) fillDisk(ballast)
+    else rmSync(ballast, { force: true })
   }
 
   async status(replica: Replica): Promise<Status | undefined> {

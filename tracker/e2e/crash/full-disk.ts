@@ -2,8 +2,9 @@
 // the tracker must recover when space is freed. Uses a small tmpfs, which requires root.
 
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { fillDisk } from '@skep/testing/harness/disk.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { EVENT_NONE } from '@skep/wire/tracker/udp-tracker.ts'
 import { endpointOf, openClient, type TrackerSetup, withCheckedTracker } from './rounds.ts'
@@ -33,7 +34,7 @@ export async function runFullDiskTest(setup: TrackerSetup, mounted: string): Pro
     for (let i = 0; i < 200; i++) await joinOne()
     seen.push(`${history.acknowledged} joins acknowledged before the disk was full`)
     writeFileSync(filler, Buffer.alloc(0))
-    fillFileSystem(filler, mounted)
+    fillDisk(filler)
     const refusal = await until(
       'the tracker rejects joins on a full disk',
       DISK_FILL_TIMEOUT_MS,
@@ -58,20 +59,6 @@ export async function runFullDiskTest(setup: TrackerSetup, mounted: string): Pro
   await withCheckedTracker(setup, client)
   client.close()
   return [...seen, 'all acknowledged joins survived a kill -9']
-}
-
-/** Appends to `path` until the file system is full. */
-function fillFileSystem(path: string, mounted: string): void {
-  for (let block = 1 << 20; block >= 4096; block >>= 1)
-    for (;;) {
-      const { bavail, bsize } = statfsSync(mounted)
-      if (bavail * bsize < block) break
-      try {
-        writeFileSync(path, Buffer.alloc(block), { flag: 'a' })
-      } catch {
-        break
-      }
-    }
 }
 
 export function unmount(folder: string): void {

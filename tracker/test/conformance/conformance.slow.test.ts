@@ -61,6 +61,10 @@ for (const rule of RULES)
     for (const name of PROTOCOL_NAMES)
       for (const isForwarded of [false, true])
         cells.push(new Cell(deployment, name, isForwarded, await deployment.newTorrent()))
+    // Open connections would keep the process alive after a failure.
+    t.after(() => {
+      for (const cell of cells) cell.close()
+    })
     const errors = await checkCells(
       rule,
       cells.filter((cell) => !whyNotApplicable(rule, cell)),
@@ -105,7 +109,6 @@ async function checkCells(rule: Rule, cells: readonly Cell[]): Promise<Map<Cell,
       ...cell.unexpectedResponses,
     ]
     if (wrong.length > 0) errors.getOrInsert(cell, `miscounted or late: ${JSON.stringify(wrong)}`)
-    cell.close()
   }
   return errors
 }

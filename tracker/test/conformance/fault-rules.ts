@@ -1,9 +1,10 @@
 // The conformance rules about routing, faults and overload. The last two restart the trackers.
 
 import assert from 'node:assert/strict'
-import { rmSync, statfsSync, writeFileSync } from 'node:fs'
+import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { fillDisk } from '@skep/testing/harness/disk.ts'
 import type { Client, Rule } from './cell.ts'
 import { PAST_DEADLINE_MS } from './deployment.ts'
 import { assertInterval, peerIdOf } from './swarm-rules.ts'
@@ -67,8 +68,7 @@ export const FAULT_RULES: readonly Rule[] = [
       const [stored, added] = [await cell.join(), await cell.connect()]
       const ballast = join(cell.deployment.ownerDisk, 'ballast')
       yield async (deployment) => {
-        const { bavail, bsize } = statfsSync(deployment.ownerDisk)
-        writeFileSync(ballast, Buffer.alloc(bavail * bsize))
+        fillDisk(ballast)
         await deployment.announceUntil(/cannot store/, await deployment.newTorrent())
       }
       await added.fails('cannot_store')
