@@ -26,10 +26,13 @@ export function buildNextReleaseBundle(): Promise<ReleaseBundle> {
     name: 'next-cluster-version',
     transform: {
       filter: { code: [DECLARATION, MACHINE_CLASS] },
-      handler: (source) =>
-        source.includes(MACHINE_CLASS)
+      handler: (source) => ({
+        code: source.includes(MACHINE_CLASS)
           ? source + ADD_RULE
           : source.replace(DECLARATION, `${DECLARATION} + 1`),
+        // No line moves, so the source map stays valid.
+        map: null,
+      }),
     },
   })
 }

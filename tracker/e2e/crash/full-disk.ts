@@ -2,7 +2,7 @@
 // the tracker must recover when space is freed. Uses a small tmpfs, which requires root.
 
 import { spawnSync } from 'node:child_process'
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { fillDisk } from '@skep/testing/harness/disk.ts'
 import { until } from '@skep/testing/harness/wait.ts'
@@ -33,7 +33,6 @@ export async function runFullDiskTest(setup: TrackerSetup, mounted: string): Pro
     const joinOne = () => client.join(endpointOf(tracker), 0)
     for (let i = 0; i < 200; i++) await joinOne()
     seen.push(`${history.acknowledged} joins acknowledged before the disk was full`)
-    writeFileSync(filler, Buffer.alloc(0))
     fillDisk(filler)
     const refusal = await until(
       'the tracker rejects joins on a full disk',
