@@ -17,6 +17,7 @@ import {
   copyWithUserEdit,
   Fixture,
   fileContentsByPath,
+  makeCrossSeedTorrent,
   singleFileTorrent,
   twoFileTorrent,
 } from './fixtures/ownership.ts'
@@ -75,6 +76,26 @@ test('reports a removal that cannot be synced', async (t) => {
   )
   failing.mock.restore()
   assert.deepEqual((await f.client.request({ command: 'list' })).torrents, [])
+})
+
+test('a removal keeps the file of a paused cross-seed whose state cannot be read for its check', async (t) => {
+  const [f, torrent] = [await Fixture.startWithFiles(t), singleFileTorrent()]
+  const crossSeed = makeCrossSeedTorrent(torrent)
+  await f.addAndDownload(torrent)
+  await f.addAndCheck(crossSeed, { start: 'paused' })
+  const { call } = DatabaseThread.prototype
+  const failing = t.mock.method(
+    DatabaseThread.prototype,
+    'call',
+    function (this: DatabaseThread<'reader'>, ...args: unknown[]) {
+      const isForCheck = args[0] === 'get' && args[2] === `leftover/${crossSeed.infoHash}`
+      return isForCheck ? Promise.reject(new Error('the disk has failed')) : Reflect.apply(call, this, args)
+    },
+  )
+  await assert.rejects(f.removeWithData(torrent), /may use them and is unchecked: .*the disk has failed/)
+  failing.mock.restore()
+  await f.runAndWaitForCheck('resume', crossSeed)
+  await f.waitForState(crossSeed, 'seeding')
 })
 
 describe('a restore from the copy', CONCURRENT_TEST_OPTIONS, () => {
