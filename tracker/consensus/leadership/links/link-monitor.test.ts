@@ -124,6 +124,20 @@ test('one retransmission makes a short link late, but not a link between contine
   assert.deepEqual([stateAfterDelay(0), stateAfterDelay(150)], ['unsteady', 'good'])
 })
 
+test('large probes do not make a link bad whose connection is slow after a loss', () => {
+  const { run, now } = startPair()
+  run(10_000, () => 150)
+  // TCP pauses for a retransmission timeout, and then sends three packets per round trip.
+  const bytesPerMs = (3 * 1448) / 300
+  let busyUntilMs = now() + 1500
+  const afterLoss: Network = (from, channel, { length }) => {
+    if (from !== 1 || channel !== BULK_CHANNEL) return 150
+    busyUntilMs = Math.max(now(), busyUntilMs) + length / bytesPerMs
+    return busyUntilMs - now() + 150
+  }
+  for (let ms = 0; ms < 15_000; ms += STEP_MS) assert.doesNotMatch(run(STEP_MS, afterLoss).join(), /bad/)
+})
+
 test('the acceptable round trip follows the keepalive', () => {
   assert.deepEqual(
     startPair(5000).run(30_000, () => 500),

@@ -175,8 +175,9 @@ export class LinkMonitor {
     // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
     // path that loses only jumbo frames would look good until it carried a leader's entries.
     const isAnyLinkFaulty = this.someVoterLink(nowMs, ({ state }) => state !== 'good')
-    const bulkBytes = isAnyLinkFaulty ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
-    for (const record of records)
+    for (const record of records) {
+      // After a loss on a long path, TCP sends less than these probes need, so they would keep the link late.
+      const bulkBytes = isAnyLinkFaulty && !record.hasBulkBacklog ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
       for (const channel of channels) {
         const probe = { channel, sentAtMs: nowMs, echo: record.echoOn(channel, nowMs) }
         const body = encodeProbe(
@@ -185,6 +186,7 @@ export class LinkMonitor {
         )
         sendProbe(record.id, channel, body)
       }
+    }
   }
 
   private reportChange({ id, state, cause }: LinkMeasurement): void {

@@ -187,6 +187,11 @@ export class LinkRecord {
     return measured.length === 0 ? 0 : Math.min(...measured.map(({ rttMs }) => rttMs))
   }
 
+  /** True if the latest probe on the bulk channel was still waiting when the next one was sent. */
+  get hasBulkBacklog(): boolean {
+    return this.channels[BULK_CHANNEL]!.rttMs - this.pathRoundTripMs > 1000 * PROBE_INTERVAL
+  }
+
   measure(nowMs: number): LinkMeasurement {
     const settledMs = SETTLED_AFTER * this.unitMs
     const goodMs = Math.floor(nowMs - this.lateAtMs - settledMs)
