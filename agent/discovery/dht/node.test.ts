@@ -50,6 +50,17 @@ test('in a DHT of only two nodes, one node finds the peer that the other announc
   )
 })
 
+test('the nodes in its LAN do not take the places of those that a node tells a public one', () => {
+  const world = new SimulatedNetwork(9)
+  const bootstrap = world.join(null)
+  for (let i = 1; i <= 3 * K; i++) world.join(bootstrap.at, false, { address: `192.168.0.${i}`, port: 6881 })
+  const others = Array.from({ length: 3 }, () => world.join(bootstrap.at))
+  world.clock.advance(MINUTE_MS)
+  const { node } = world.join(bootstrap.at)
+  world.clock.advance(1000)
+  assert.equal(node.knownNodeCount, 1 + others.length)
+})
+
 test('a read-only node is not added to routing tables', () => {
   const world = new SimulatedNetwork(4)
   const { node, at } = world.join(null)

@@ -176,11 +176,6 @@ export class DhtProtocolNode {
     return this.routingTable.countGoodNodes(now)
   }
 
-  /** Returns up to `max` recently responsive nodes closest to `target`. */
-  closestNodes(target: Uint8Array, max: number, now: number): NodeInfo[] {
-    return this.routingTable.closestGoodNodes(target, max, now)
-  }
-
   /** Bootstraps by looking up its own ID through the given endpoints and the routing table. */
   bootstrap(bootstrapNodes: readonly Endpoint[], now: number): void {
     this.bootstrapNodes = bootstrapNodes
@@ -202,7 +197,7 @@ export class DhtProtocolNode {
   /** Adds the nodes that were good when the uplink last worked to `savedNodes`, and returns that list. */
   updateSavedNodes(): readonly NodeInfo[] {
     const nodes = [
-      ...this.closestNodes(this.id, MAX_SAVED_NODES, this.lastPublicResponseAtMs),
+      ...this.routingTable.closestGoodNodes(this.id, MAX_SAVED_NODES, this.lastPublicResponseAtMs),
       ...this.savedNodes,
     ]
     this.savedNodes = [...Map.groupBy(nodes, endpointKey).values()]
@@ -516,9 +511,12 @@ export class DhtProtocolNode {
     const want = query.want ?? { 4: family === 4, 6: family === 6 }
     const nodes = (wanted: Family): NodeInfo[] | undefined =>
       want[wanted]
-        ? (wanted === family ? this : this.otherFamilyNode)
-            ?.closestNodes(target, K, now)
-            .filter(({ address }) => mayShareAddressWith(from.address, address))
+        ? (wanted === family ? this : this.otherFamilyNode)?.routingTable.closestGoodNodes(
+            target,
+            K,
+            now,
+            from.address,
+          )
         : undefined
     const response: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
     if (query.method === 'find_node') return response

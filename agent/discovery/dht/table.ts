@@ -14,6 +14,7 @@ import {
   ID_BITS,
   isLocalAddress,
   isValidNodeId,
+  mayShareAddressWith,
   subnetOf,
 } from './node-id.ts'
 
@@ -124,9 +125,12 @@ export class RoutingTable {
 
   /**
    * Returns the good nodes closest to `target`. Nodes with an invalid BEP 42 ID only fill remaining slots.
+   * With `recipient`, it leaves out those that the node at that address may not learn of.
    */
-  closestGoodNodes(target: Uint8Array, max: number, now: number): TableNode[] {
-    return this.closestByIdValidity(target, max, (node) => isGoodNode(node, now)).slice(0, max)
+  closestGoodNodes(target: Uint8Array, max: number, now: number, recipient?: string): TableNode[] {
+    const isEligible = (node: TableNode): boolean =>
+      isGoodNode(node, now) && (recipient === undefined || mayShareAddressWith(recipient, node.address))
+    return this.closestByIdValidity(target, max, isEligible).slice(0, max)
   }
 
   /**
