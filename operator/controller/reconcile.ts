@@ -68,8 +68,8 @@ async function executePlan(context: ReconcileContext, seen: ObservedCluster, pla
   const error = stepError === null ? '' : errorMessageOf(stepError)
   state.attempts = plan.step.kind === 'none' ? plan.attempts : withOutcome(plan.attempts, error)
   for (const event of plan.events) await context.api.recordEvent({ regarding, ...event })
-  // A first attempt may rest on an outdated report, or come before a disruption budget has been updated.
-  if (stepError !== null && state.attempts.at(-1)!.count > 1)
+  // A first failure may come from an outdated report, or from a disruption budget that is not updated yet.
+  if (stepError !== null && plan.attempts.at(-1)!.error !== '')
     await recordFailure(context, regarding, 'StepFailed', stepError)
   return outcome
 }
