@@ -58,7 +58,8 @@ export function shiftsLoad(
   { statefulSet }: ObservedCluster,
   plannedSinceMs: PlannerView['plannedSinceMs'],
 ): boolean {
-  return plannedSinceMs.keys().some((i) => i < (statefulSet?.replicasWhenNotHibernated ?? 0))
+  // Without a StatefulSet, as while it is recreated, no pod is removed.
+  return plannedSinceMs.keys().some((i) => i < (statefulSet?.replicasWhenNotHibernated ?? Infinity))
 }
 
 /** Adds the replicas that `step` stops, unless they have already failed. */
