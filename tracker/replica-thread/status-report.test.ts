@@ -26,7 +26,7 @@ const REPORT = {
 }
 
 /** Returns a function that delivers a report, and tells whether it is recent one second later. */
-function createReceiver() {
+function createReceiver(roundTripMs = 0) {
   const reports = new MemberReports({
     memberId: 1,
     otherMemberIds: () => [2],
@@ -37,7 +37,7 @@ function createReceiver() {
       { kind: KEEPALIVE_FRAME, from: 2, body, senderTimestampUs: 1000 * sentMs },
       arrivedMs,
     )
-    return reports.isRecent(2, arrivedMs + 1000)
+    return reports.isRecent(2, arrivedMs + 1000, roundTripMs)
   }
 }
 
@@ -46,6 +46,17 @@ test('the old reports that arrive together after a partition are not recent', ()
   assert.equal(isRecentOneSecondAfter(0, 0), true)
   for (const sentMs of [1000, 2000, 3000, 4000]) assert.equal(isRecentOneSecondAfter(sentMs, 26_000), false)
   assert.equal(isRecentOneSecondAfter(26_000, 26_001), true)
+})
+
+test("a distant member's report may wait for retransmissions, but at most a second longer", () => {
+  const isRecentAfterDelay = (roundTripMs: number, delayMs: number): boolean => {
+    const isRecentOneSecondAfter = createReceiver(roundTripMs)
+    isRecentOneSecondAfter(0, 0)
+    return isRecentOneSecondAfter(1000, 1000 + delayMs)
+  }
+  assert.equal(isRecentAfterDelay(0, 2700), false)
+  assert.equal(isRecentAfterDelay(450, 2700), true)
+  assert.equal(isRecentAfterDelay(2000, 3300), false)
 })
 
 test("a report that was long in transit is not recent, and a pause of its sender's clock is soon forgotten", () => {

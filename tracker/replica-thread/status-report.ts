@@ -154,9 +154,13 @@ export class MemberReports {
     this.sentAtByMember.set(id, { localMs: Math.min(nowMs, latestMs), senderUs, arrivedMs: nowMs })
   }
 
-  /** Returns true if another member has sent its latest report within `MAX_SILENCE_MS`. */
-  isRecent(id: number, nowMs: number): boolean {
-    return nowMs < (this.sentAtByMember.get(id)?.localMs ?? -Infinity) + MAX_SILENCE_MS
+  /**
+   * Returns true if another member has sent its latest report within `MAX_SILENCE_MS`. A distant member gets
+   * up to a second more, because each retransmission takes a round trip.
+   */
+  isRecent(id: number, nowMs: number, roundTripMs = 0): boolean {
+    const maxAgeMs = MAX_SILENCE_MS + Math.min(2 * roundTripMs, 1000)
+    return nowMs < (this.sentAtByMember.get(id)?.localMs ?? -Infinity) + maxAgeMs
   }
 
   /** Discards the report of a member that has restarted. */

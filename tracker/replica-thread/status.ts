@@ -182,7 +182,7 @@ export function memberStatusesOf(parts: ReplicaComponents, diskError: string, no
     const reachable =
       isLocalReplica || (connection?.state === 'connected' && (msSinceContact ?? Infinity) < MAX_SILENCE_MS)
     // A member whose main loop is blocked sends no reports, but may still respond to heartbeats.
-    const isReportRecent = statusReports.isRecent(id, nowMs)
+    const isReportRecent = statusReports.isRecent(id, nowMs, links.recordOf(id)?.pathRoundTripMs)
     return {
       id,
       name: roster.nameOf(id),

@@ -182,7 +182,7 @@ export class LinkRecord {
   }
 
   /** The round trip of the path itself. A lost packet delays only one of the connections. */
-  private get pathRoundTripMs(): number {
+  get pathRoundTripMs(): number {
     const measured = this.channels.filter(({ confirmedAtMs }) => Number.isFinite(confirmedAtMs))
     return measured.length === 0 ? 0 : Math.min(...measured.map(({ rttMs }) => rttMs))
   }
