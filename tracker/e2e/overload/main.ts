@@ -21,7 +21,6 @@ const MAX_RECOVERY_MS = 5000
 const MIN_RATE_RATIO = 0.9
 /** The time over which a rate is measured. */
 const WINDOW_MS = 3000
-const WARM_UP_RECONNECT_COUNT = 10
 
 type Scene = { readonly cluster: Replicas; readonly replica: Replica; readonly load: Load }
 
@@ -65,7 +64,8 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
     await cluster.transferLeadershipTo(cluster.all.at(-1)!)
     const replica = cluster.all[0]!
     await using load = new Load(protocol, { ...replica, token: cluster.token })
-    await warmUp(load)
+    // Code that V8 has not optimized yet would make the first rate too low.
+    await sleep(WINDOW_MS)
     using limit = new CpuLimit(replica.program.pid, CORES)
     await sleep(4 * WINDOW_MS)
     assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
@@ -83,15 +83,6 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
         assert.ok(Math.max(...rates) >= MIN_RATE_RATIO * rateBefore, summary)
       })
   })
-
-/** Lets V8 optimize the code for requests and for connections, as in a replica that has been in use. */
-async function warmUp(load: Load): Promise<void> {
-  for (let i = 0; i < WARM_UP_RECONNECT_COUNT; i++) {
-    await sleep(1000)
-    load.disconnect()
-  }
-  await sleep(2 * WINDOW_MS)
-}
 
 async function pause({ program }: Replica): Promise<void> {
   program.kill('SIGSTOP')
