@@ -65,10 +65,22 @@ test('a full bucket keeps its nodes, and replaces one with a spare node only aft
   assert.equal(known.nodeCount, 8)
   const has = (port: number) => known.lookupStartingNodes(nodes[0]!.id).some((node) => node.port === port)
   assert.ok(!has(9))
-  known.recordTimeout(nodes[0]!)
+  known.recordTimeout(nodes[0]!, 1)
   assert.ok(has(1), 'one timeout does not remove a node')
-  known.recordTimeout(nodes[0]!)
+  known.recordTimeout(nodes[0]!, 1)
   assert.deepEqual([has(1), has(9)], [false, true])
+})
+
+test('a node stays good if it has responded since the queries that time out, but not if it has only asked', () => {
+  const [known, node] = [newRoutingTable(), makeNode(0)]
+  const goodCountAfterTimeouts = (sentAtMs: number): number => {
+    for (let i = 0; i < 2; i++) known.recordTimeout(node, sentAtMs)
+    return known.countGoodNodes(10_000)
+  }
+  known.recordResponse(node, 2000)
+  assert.equal(goodCountAfterTimeouts(1000), 1)
+  known.recordQueryAndCheckRoom(node, 4000)
+  assert.equal(goodCountAfterTimeouts(3000), 0)
 })
 
 test('nodes with invalid BEP 42 IDs do not block valid nodes or make a bucket count as full', () => {

@@ -256,7 +256,7 @@ export class DhtProtocolNode {
       // If no node has responded since this query was sent, our own network may be down, so do not penalize
       // this node. Local nodes say nothing about the uplink.
       const onlineAtMs = isLocalAddress(to.address) ? this.lastResponseAtMs : this.lastPublicResponseAtMs
-      if (unsentDatagram === null && onlineAtMs >= sinceMs) this.routingTable.recordTimeout(to)
+      if (unsentDatagram === null && onlineAtMs >= sinceMs) this.routingTable.recordTimeout(to, sinceMs)
       onResponse(null, now)
     }
     for (const running of this.runningLookups) this.advanceLookup(running, now)

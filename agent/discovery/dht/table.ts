@@ -36,6 +36,7 @@ export type TableNode = NodeInfo & {
   readonly subnet: string
   /** When this node last sent us a response or a query, in milliseconds. */
   lastSeenAtMs: number
+  lastResponseAtMs: number
   lastPingedAtMs: number
   consecutiveTimeouts: number
 }
@@ -65,7 +66,7 @@ export class RoutingTable {
     const known = this.nodesByEndpoint.get(endpointKey(node))
     if (known !== undefined) {
       if (compareDistance(this.ownNodeId, known.id, node.id) === 0) {
-        known.lastSeenAtMs = now
+        known.lastSeenAtMs = known.lastResponseAtMs = now
         known.consecutiveTimeouts = 0
         return
       }
@@ -82,6 +83,7 @@ export class RoutingTable {
       hasValidBep42Id,
       subnet: subnetOf(address),
       lastSeenAtMs: now,
+      lastResponseAtMs: now,
       lastPingedAtMs: now,
       consecutiveTimeouts: 0,
     })
@@ -111,10 +113,10 @@ export class RoutingTable {
     )
   }
 
-  /** Records that a query to the node at `endpoint` timed out. */
-  recordTimeout(endpoint: Endpoint): void {
+  /** Records that a query to the node at `endpoint` timed out, unless the node has responded since. */
+  recordTimeout(endpoint: Endpoint, sentAtMs: number): void {
     const node = this.nodesByEndpoint.get(endpointKey(endpoint))
-    if (node === undefined) return
+    if (node === undefined || node.lastResponseAtMs > sentAtMs) return
     node.consecutiveTimeouts++
     const bucket = this.bucketOf(node.id)
     if (isBadNode(node) && bucket.replacements.length > 0) {
