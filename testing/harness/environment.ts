@@ -28,10 +28,7 @@ export function environmentWithoutSkepVariables(): NodeJS.ProcessEnv {
   }
 }
 
-/**
- * For the processes that run tests or simulations. With V8's small initial heap, they spend up to a fifth of
- * their CPU time on full garbage collections.
- */
+/** For the processes of tests and simulations, which otherwise run many full garbage collections. */
 export const LARGE_INITIAL_HEAP_FLAG = '--initial-old-space-size=256'
 
 /**
