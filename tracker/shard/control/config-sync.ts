@@ -2,6 +2,7 @@
 // Shard 0's leader copies its changes, a change waits for the copies, and a replica of another shard rejects
 // clients permanently only while it holds a configuration lease.
 
+import type { ConfigProgress } from '../../swarm/slots/commands.ts'
 import { configEntriesFor, configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import type { ShardInfo } from '../../swarm/slots/ring/topology.ts'
@@ -33,18 +34,36 @@ export async function copyConfigTo(node: ShardNode, shard: number): Promise<void
     await node.callLeader(shard, 'commit', null, entry)
     node.assertLeader(term)
   }
-  await node.gossipWith(shard)
 }
 
-/** Extends this replica's configuration lease if it has all changes of shard 0. */
-export async function renewConfigLease(node: ShardNode): Promise<void> {
-  const { host } = node
-  const askedAtMs = host.nowMs()
-  const newest = await node.callLeader(CONFIG_SHARD, 'newest config', null)
-  const isBehind = (): boolean => isConfigBehind(configProgressOf(host.table.store), newest)
-  // On a busy site, some change is always on its way.
-  if (isBehind()) await host.pause(FOLLOWER_WAIT_MS)
-  if (!isBehind()) host.servingState.setConfigLeaseUntil(askedAtMs + CONFIG_LEASE_MS)
+/** The configuration lease of a replica of another shard than shard 0. */
+export class ConfigLease {
+  private readonly node: ShardNode
+  /** What shard 0 has recently named as its newest configuration, with the lease that each would give. */
+  private offers: { readonly newest: ConfigProgress; readonly untilMs: number }[] = []
+
+  constructor(node: ShardNode) {
+    this.node = node
+  }
+
+  async requestOffer(): Promise<void> {
+    const untilMs = this.node.host.nowMs() + CONFIG_LEASE_MS
+    const newest = await this.node.callLeader(CONFIG_SHARD, 'newest config', null)
+    this.offers.push({ newest, untilMs })
+    this.extend()
+  }
+
+  /**
+   * Takes the latest offer whose changes this replica has. That need not be the last one, because on a busy
+   * site, some change is always on its way.
+   */
+  extend(): void {
+    const { host } = this.node
+    const own = configProgressOf(host.table.store)
+    const taken = this.offers.findLast(({ newest }) => !isConfigBehind(own, newest))
+    if (taken) host.servingState.setConfigLeaseUntil(taken.untilMs)
+    this.offers = this.offers.filter(({ untilMs }) => untilMs > Math.max(host.nowMs(), taken?.untilMs ?? 0))
+  }
 }
 
 /** Waits until all shards have the configuration of `store`. Resolves with the shards that did not get it. */

@@ -7,7 +7,7 @@ import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
 import { capacityOf, measureSlots } from '../../swarm/slots/slot-data.ts'
 import type { Gossip, ReplicaReport, ResultOf, ShardCall, ShardMethod, ShardResponse } from './calls.ts'
-import { copyConfigTo, renewConfigLease } from './config-sync.ts'
+import { ConfigLease, copyConfigTo } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
 import { copyHybrids } from './hybrid-move.ts'
 import { LoadMeter } from './load.ts'
@@ -37,6 +37,7 @@ type Task = { dueAtMs: number; loggedAtMs: number; error: string }
 export class ShardController {
   readonly node: ShardNode
   private readonly coordinator: Coordinator
+  private readonly configLease: ConfigLease
   private readonly loadMeter: LoadMeter
   private readonly tasksByName = new Map<string, Task>()
   private readonly behindSinceMsByShard = new Map<number, number>()
@@ -45,19 +46,24 @@ export class ShardController {
   constructor(host: ShardHost) {
     this.node = new ShardNode(host)
     this.coordinator = new Coordinator(this.node)
+    this.configLease = new ConfigLease(this.node)
     this.loadMeter = new LoadMeter(this.node.routes, host.nowMs())
   }
 
   /** Starts the tasks that are due. Call it about every 100 ms. It does nothing without other shards. */
   tick(): void {
-    const { node, coordinator } = this
+    const { node, coordinator, configLease } = this
     const { routes, host } = node
     if (!routes.isSharded) return
     this.loadMeter.updateIfDue(host.nowMs())
     const { topology, isRemoved } = routes.state()
     const isCoordinator = routes.localShard === CONFIG_SHARD
-    if (!isCoordinator && topology !== null && !isRemoved)
-      this.startIfDue('checking the configuration', CONFIG_LEASE_INTERVAL_MS, () => renewConfigLease(node))
+    if (!isCoordinator && topology !== null && !isRemoved) {
+      this.startIfDue('checking the configuration', CONFIG_LEASE_INTERVAL_MS, () =>
+        configLease.requestOffer(),
+      )
+      configLease.extend()
+    }
     if (host.leaderTerm() === 0 || isRemoved) return void this.behindSinceMsByShard.clear()
     // The coordinator spreads a new topology at once.
     const isUrgent = isCoordinator && topology?.version !== this.gossipedTopologyVersion

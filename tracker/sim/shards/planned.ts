@@ -13,8 +13,9 @@ import { KEEPALIVE_INTERVAL_MS, REQUEST_TIMEOUT_MS } from '../host.ts'
 import { NETWORKS, type OrdinaryNetwork } from '../runner/networks.ts'
 import { BULK_MS } from '../runner/planned.ts'
 import { hasSettled } from './checkers.ts'
-import type { ShardNetwork, SimReplica } from './deployment.ts'
+import type { ShardNetwork, SimReplica, SimShard } from './deployment.ts'
 import { Scenario } from './fixtures/scenario.ts'
+import { addPasskeyEntry } from './workload.ts'
 
 const REPLICA_COUNT = 3
 const PEERS_PER_TORRENT = 8
@@ -25,6 +26,8 @@ const LIMITS = { ...SMALL_LIMITS, torrents: 32_768, pages4: 8192, pagesTags: 819
 const [FRAME_BYTES, DISK_MS] = [64, 2]
 const CHECK_INTERVAL_MS = 20
 const SETTLING_MS = 5000
+/** Before the migration, a busy site adds passkeys for this long, at this interval. */
+const [CHANGING_MS, CHANGE_INTERVAL_MS] = [15_000, 100]
 /** The time for the last migration's steps after its data. Each may also wait for a throttled process. */
 const [ENDING_MS, ENDING_STEPS] = [1000, 10]
 /** A link that is late for this long has a fault. */
@@ -117,6 +120,18 @@ function watch(scenario: Scenario, shardLines: ShardLines, leaders: readonly Sim
   return longest
 }
 
+/** Adds passkeys continuously. Returns true if the leader of `shard` ever lacks its configuration lease. */
+async function losesConfigLease(scenario: Scenario, shard: SimShard): Promise<boolean> {
+  const { clock, first } = scenario
+  const settledAtMs = clock.now() + SETTLING_MS
+  const isLost = () => clock.now() > settledAtMs && !shard.leader!.servingState.hasConfigLease(clock.now())
+  for (let ms = 0; ms < CHANGING_MS && !isLost(); ms += CHANGE_INTERVAL_MS) {
+    first.commit(addPasskeyEntry(`user-${ms}`))
+    await scenario.runUntil(isLost, clock.now() + CHANGE_INTERVAL_MS)
+  }
+  return isLost()
+}
+
 /** Consecutive seeds try each network, first with a new shard and then with a removal. */
 export async function runPlannedMigration(
   seed: number,
@@ -135,7 +150,7 @@ export async function runPlannedMigration(
   for (let count = 0; count < (isRemoval ? 1 : 2) * movedPeers; count += PEERS_PER_TORRENT)
     scenario.addPeers(source, scenario.infoHashIn(source.id), PEERS_PER_TORRENT)
   const shardLines = (scenario.network = new ShardLines(scenario, network))
-  await scenario.runUntil(() => false, clock.now() + SETTLING_MS)
+  const hasLostLease = await losesConfigLease(scenario, second)
 
   logLines.length = 0
   const longest = watch(scenario, shardLines, [source.leader!, target.leader!])
@@ -158,6 +173,7 @@ export async function runPlannedMigration(
   const joinMs = 3 * shardLines.longestRoundTripMs(target.leader!)
   const violations = [
     logLines.find((line) => line.includes('failed')),
+    !isLossy && hasLostLease && 'a configuration lease ended while passkeys were added',
     longest.lateMs > LATE_MS && `a link was late for ${longest.lateMs} ms`,
     !isLossy &&
       longest.waitMs + joinMs > REQUEST_TIMEOUT_MS &&
