@@ -21,10 +21,10 @@ const MAX_PEERS_PER_MIGRATION = 20_000
 /** Requests wait for frozen slots, and by default fail after 3.5 s. */
 const MAX_WAIT_MS = 3400
 /**
- * A request also waits for the freeze, the release, the merge and its own commit. They take as long as this
- * many imports.
+ * A request also waits for the freeze, the release, the merge and its own commit, and the last two share
+ * their line with the next migration. At a follower, they take as long as this many imports.
  */
-const IMPORTS_BESIDES_COPY = 4.5
+const IMPORTS_BESIDES_COPY = 5
 /** A migration gets the data for this share of the time in which it must be copied, up to the maximum. */
 const [PLANNED_SHARE, MAX_PLANNED_COPY_MS] = [0.8, 1800]
 /** The line's rate is unknown at first, so migrations begin small and grow. */

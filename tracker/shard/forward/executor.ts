@@ -9,6 +9,7 @@ import * as outcomes from '../../announce/outcomes.ts'
 import { AnnouncePipeline } from '../../announce/pipeline.ts'
 import { AnnounceRequest } from '../../announce/request.ts'
 import { PEER_ID_WORDS } from '../../swarm/records/torrent.ts'
+import { importsOf } from '../../swarm/slots/ring/topology.ts'
 import * as change from '../../swarm/table/change.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { APPLIED, type ChangeCommitResult, REFUSED } from '../../threads/outcome.ts'
@@ -22,6 +23,8 @@ const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, CHANGE_KIND_MASK, IPV6_F
 const { MAX_NUMWANT, MAX_RESPONSE_WORDS, REQUEST_WORDS, RESPONSE_HEADER_WORDS } = records
 
 const OUTPUT_WORDS = 120 * 1024
+/** Further requests for imported slots get `moved`, and wait at their senders. */
+const MAX_HELD_REQUESTS = 4096
 
 /** Takes the response records in words[0..count), which are valid only during the call. */
 export type ResponseSink = (words: Int32Array, count: number) => void
@@ -63,6 +66,11 @@ export class Executor {
   private outputOffset = 0
   private outputSink: ResponseSink | null = null
   private hasLease = false
+  /**
+   * The requests for slots that this shard has imported but does not serve yet. Their senders have learned of
+   * the release first, and each retry would cost them a round trip.
+   */
+  private readonly heldRequests: { readonly words: Int32Array; readonly sink: ResponseSink }[] = []
 
   constructor(options: ExecutorOptions) {
     this.options = options
@@ -72,27 +80,52 @@ export class Executor {
     this.pipeline = new AnnouncePipeline({ ...options, commitQueue, peerRefreshRing })
   }
 
+  get hasHeldRequests(): boolean {
+    return this.heldRequests.length > 0
+  }
+
   /** Executes the request records in words[from..end). The responses to changes follow after their commit. */
   execute(words: Int32Array, from: number, end: number, sink: ResponseSink, nowMs: number): void {
-    const { servingState, requestTimeoutMs } = this.options
     this.pipeline.beginBatch(nowMs)
-    for (let at = from; at + REQUEST_WORDS <= end; at += REQUEST_WORDS) {
-      const id = words[at + records.REQUEST_ID]!
-      const attempt = words[at + records.REQUEST_ATTEMPT]!
-      const flags = words[at + records.REQUEST_FLAGS]!
-      const remainingMs = (words[at + records.REQUEST_DEADLINE]! - nowMs) | 0
-      const submittedAtMs = nowMs - Math.max(0, requestTimeoutMs - remainingMs)
-      this.beginResponse(sink, id, attempt)
-      this.decode(words, at, flags, submittedAtMs)
-      const result = this.executeRequest(flags, words[at + records.REQUEST_MIN_INDEX]!)
-      if (result !== outcomes.AWAIT_COMMIT) this.encode(result)
-      else {
-        for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) this.changeRecord[i] = words[at + i]!
-        const pending = { sink, id, attempt, flags, submittedAtMs, timedOut: false }
-        this.pendingChanges.tryAddChange(this.changeRecord, pending)
-      }
-    }
+    for (let at = from; at + REQUEST_WORDS <= end; at += REQUEST_WORDS)
+      this.executeRecord(words, at, sink, nowMs)
+    this.endBatch()
+  }
+
+  retryHeldRequests(nowMs: number): void {
+    this.pipeline.beginBatch(nowMs)
+    for (const { words, sink } of this.heldRequests.splice(0)) this.executeRecord(words, 0, sink, nowMs)
+    this.endBatch()
+  }
+
+  private executeRecord(words: Int32Array, at: number, sink: ResponseSink, nowMs: number): void {
+    const id = words[at + records.REQUEST_ID]!
+    const attempt = words[at + records.REQUEST_ATTEMPT]!
+    const flags = words[at + records.REQUEST_FLAGS]!
+    const remainingMs = (words[at + records.REQUEST_DEADLINE]! - nowMs) | 0
+    const submittedAtMs = nowMs - Math.max(0, this.options.requestTimeoutMs - remainingMs)
+    this.beginResponse(sink, id, attempt)
+    this.decode(words, at, flags, submittedAtMs)
+    const result = this.executeRequest(flags, words[at + records.REQUEST_MIN_INDEX]!)
+    if (result === outcomes.AWAIT_COMMIT) {
+      for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) this.changeRecord[i] = words[at + i]!
+      const pending = { sink, id, attempt, flags, submittedAtMs, timedOut: false }
+      this.pendingChanges.tryAddChange(this.changeRecord, pending)
+    } else if (result === outcomes.FORWARD && this.mayHold(words, at))
+      this.heldRequests.push({ words: words.slice(at, at + REQUEST_WORDS), sink })
+    else this.encode(result)
+  }
+
+  private mayHold(words: Int32Array, at: number): boolean {
+    const { routes, hasLease } = this.pipeline
+    if (!hasLease || this.heldRequests.length >= MAX_HELD_REQUESTS) return false
+    const slot = routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET)
+    return importsOf(routes.state()).some(({ slots }) => slots.includes(slot))
+  }
+
+  private endBatch(): void {
     this.flushOutput()
+    const { servingState } = this.options
     this.peerRefreshRing.publishToConsumer()
     this.pendingChanges.publishToReplicaThread(servingState)
     const halfRing = this.peerRefreshRing.words.length >> 1

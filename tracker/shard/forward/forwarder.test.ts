@@ -6,6 +6,8 @@ import { COMMIT_UNKNOWN, SERVED, SHARD_UNAVAILABLE, UNAUTHORIZED } from '../../a
 import { addCredentialEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import { settingsEntry } from '../../swarm/entries/entry.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
+import { INITIAL_SHARD_STATE } from '../../swarm/slots/ring/topology.ts'
 import { CHANGE_ADDRESS_OFFSET } from '../../swarm/table/change.ts'
 import { CLOCK_OFFSET_MS, ForwarderFixture, SHARD_COUNT, TIMEOUT_MS } from './fixtures/forwarder.ts'
 import { QUEUE_ENTRIES } from './queue.ts'
@@ -191,6 +193,36 @@ test('the owning shard rejects a scrape whose passkey it has revoked or requires
   assert.deepEqual([scrape(number), scrape(0)], [SERVED, UNAUTHORIZED])
   apply.apply(revokeCredentialEntry(passkey))
   assert.equal(scrape(number), UNAUTHORIZED)
+})
+
+test('the target of a migration holds a request until it serves the slot, or the deadline passes', () => {
+  const f = new ForwarderFixture()
+  const executor = f.createExecutor()
+  const routes = new ShardRoutes(f.table.store)
+  const { control } = f.table.store
+  const receive = (words: Int32Array, count: number) => f.forwarder.receiveResponses(words, 0, count, f.nowMs)
+  const send = () => {
+    f.announce(0)
+    const request = f.forward()[0]!.requests[0]!
+    executor.execute(request, 0, request.length, receive, f.nowMs + CLOCK_OFFSET_MS)
+  }
+  const statusesAfter = (ms: number) => {
+    assert.deepEqual(f.forward(ms), [], 'the request is not sent again')
+    executor.retryHeldRequests(f.nowMs + CLOCK_OFFSET_MS)
+    return f.takeResponses().map(([, status]) => status)
+  }
+  control.isSharded = control.configVersion = control.slots[0] = 1
+  const migration = { from: 1, fromSerial: 1, to: 0, toSerial: 0, attempt: 1, term: 1, slots: [0] }
+  routes.update(() => ({
+    ...INITIAL_SHARD_STATE,
+    incoming: { ...migration, chunks: 1, isOverCapacity: false },
+  }))
+  send()
+  assert.deepEqual([statusesAfter(500), statusesAfter(TIMEOUT_MS)], [[], [COMMIT_UNKNOWN]])
+  assert.equal(executor.hasHeldRequests, false)
+  send()
+  control.slots[0] = 0
+  assert.deepEqual(statusesAfter(500), [SERVED])
 })
 
 for (const index of [100, 2 ** 31, 2 ** 32 + 5])

@@ -26,6 +26,7 @@ const MAX_QUEUED_REFRESH_WORDS = 131_072
 const PAUSE_PER_BATCH_MS = 6
 const MAX_PAUSE_MS = 12
 const DEADLINE_CHECK_INTERVAL_MS = 100
+const HELD_REQUEST_RETRY_MS = 10
 /** A replica that has just started assumes for this long that the shards with lower numbers are live. */
 const STARTUP_GRACE_MS = 3000
 const LOCAL_LINK_NUMBER = -1
@@ -71,6 +72,7 @@ export class ShardNetwork {
   private readonly commonWords: Int32Array<SharedArrayBuffer>
   private readonly startedMs = monotonicMs()
   private executor: Executor | null = null
+  private retryTimer: NodeJS.Timeout | undefined
   private nextDeadlineCheckMs = 0
   private isClosed = false
 
@@ -165,7 +167,17 @@ export class ShardNetwork {
   private execute(words: Int32Array, count: number, sink: ResponseSink): void {
     this.executor ??= new Executor({ ...this.options, seed: (Math.random() * 2 ** 31) | 1 })
     this.executor.execute(words, 0, count, sink, monotonicMs())
-    this.executor.pendingChanges.watchCommitResults(this.respondAfterCommits)
+    this.watchUnanswered(this.executor)
+  }
+
+  private watchUnanswered(executor: Executor): void {
+    executor.pendingChanges.watchCommitResults(this.respondAfterCommits)
+    if (!executor.hasHeldRequests) return
+    this.retryTimer ??= setTimeout(() => {
+      this.retryTimer = undefined
+      executor.retryHeldRequests(monotonicMs())
+      this.watchUnanswered(executor)
+    }, HELD_REQUEST_RETRY_MS)
   }
 
   private readonly respondAfterCommits = (): boolean => {
@@ -185,6 +197,7 @@ export class ShardNetwork {
 
   close(): void {
     this.isClosed = true
+    clearTimeout(this.retryTimer)
     this.respondAfterCommits()
     this.wakeForwarder()
     this.links.close()
