@@ -153,6 +153,14 @@ test('an announce token is valid for five to ten minutes, and only for its addre
   }
 })
 
+test('the peers in its LAN do not take the places of those that a node tells a public one', () => {
+  const store = new PeerStore(() => {})
+  const hash = random.bytes(20)
+  for (let i = 1; i <= 200; i++) store.storePeer(hash, { address: `192.168.0.${i}`, port: 1 }, 0)
+  store.storePeer(hash, { address: '8.8.8.8', port: 1 }, 0)
+  assert.deepEqual(store.samplePeers(hash, 100, 7, '9.9.9.9'), [{ address: '8.8.8.8', port: 1 }])
+})
+
 test('announced peers expire, and one address cannot evict the others', () => {
   let dropped = 0
   const store = new PeerStore(() => dropped++)

@@ -520,9 +520,13 @@ export class DhtProtocolNode {
         : undefined
     const response: DhtResponse = { id, nodes4: nodes(4), nodes6: nodes(6) }
     if (query.method === 'find_node') return response
-    const peers = this.announcedPeerStore
-      .samplePeers(target, MAX_PEERS_SENT_PER_RESPONSE, readTransactionId(this.options.randomBytes(4)))
-      .filter(({ address }) => mayShareAddressWith(from.address, address))
+    const offset = readTransactionId(this.options.randomBytes(4))
+    const peers = this.announcedPeerStore.samplePeers(
+      target,
+      MAX_PEERS_SENT_PER_RESPONSE,
+      offset,
+      from.address,
+    )
     return { ...response, peers, token: this.announceTokens.issueToken(from.address, target, now) }
   }
 }

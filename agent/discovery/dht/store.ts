@@ -4,7 +4,7 @@
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import type { Endpoint } from '@skep/wire/bittorrent/dht.ts'
 import { dropOldestBeyond } from '@skep/wire/objects.ts'
-import { isLocalAddress } from './node-id.ts'
+import { isLocalAddress, mayShareAddressWith } from './node-id.ts'
 import { endpointKey } from './table.ts'
 
 /** Time for which an announced peer is stored. Clients re-announce every 15 to 30 minutes. */
@@ -49,10 +49,13 @@ export class PeerStore {
   }
 
   /**
-   * Returns up to `max` of the torrent's peers, starting at `randomOffset` and wrapping around.
+   * Returns up to `max` of the torrent's peers, starting at `randomOffset` and wrapping around. With the
+   * address of a `recipient`, it chooses among those that may be shared with it.
    */
-  samplePeers(infoHash: Uint8Array, max: number, randomOffset: number): Endpoint[] {
-    const peers = [...(this.peersByInfoHash.get(latin1(infoHash))?.values() ?? [])]
+  samplePeers(infoHash: Uint8Array, max: number, randomOffset: number, recipient?: string): Endpoint[] {
+    const peers = [...(this.peersByInfoHash.get(latin1(infoHash))?.values() ?? [])].filter(
+      ({ peer }) => recipient === undefined || mayShareAddressWith(recipient, peer.address),
+    )
     const from = peers.length > max ? randomOffset % peers.length : 0
     return [...peers.slice(from), ...peers.slice(0, from)].slice(0, max).map(({ peer }) => peer)
   }
