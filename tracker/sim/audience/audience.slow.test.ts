@@ -54,6 +54,13 @@ testAudience(
 )
 
 testAudience(
+  'ten pages that join at once offer to different ones',
+  { library: 'webtorrent', pages: joining(10, 0, 0, homeAddress), stayMs: 5000 },
+  mostOffers,
+  7,
+)
+
+testAudience(
   'eight Trystero pages have all their links soon after the last has joined',
   { library: 'Trystero', pages: joining(8, 0, 3000, homeAddress), stayMs: 200_000 },
   ({ completeMs }) => completeMs,

@@ -36,6 +36,7 @@ export type OfferHistory = {
 }
 
 type CandidateFacts = OfferHistory & {
+  senderPageId(): number
   pageIdOf(candidate: number): number
   isLocal(candidate: number): boolean
 }
@@ -112,16 +113,22 @@ export class RecipientOrder {
     }
   }
 
-  /** All replicas agree on this order, so an offer that a page sends to each has only one recipient. */
-  private takeRoom({ metAtMs, pageIdOf }: CandidateFacts): number[] {
-    const room: { candidate: number; pageId: number; metAtMs: number }[] = []
+  /**
+   * All replicas agree on this order, so an offer that a page sends to each has only one recipient. Each
+   * sender begins with the next higher page ID, so that few offers cross when pages join at once.
+   */
+  private takeRoom({ metAtMs, senderPageId, pageIdOf }: CandidateFacts): number[] {
+    const room: { candidate: number; distance: number; metAtMs: number }[] = []
+    const senderId = senderPageId()
     for (const group of this.liveGroups)
       while (group.size > 0) {
         const candidate = group.takeAt(0)
         const pageId = pageIdOf(candidate)
-        room.push({ candidate, pageId, metAtMs: metAtMs(pageId) })
+        room.push({ candidate, distance: (pageId - senderId) >>> 0, metAtMs: metAtMs(pageId) })
       }
-    return room.sort((a, b) => a.metAtMs - b.metAtMs || a.pageId - b.pageId).map(({ candidate }) => candidate)
+    return room
+      .sort((a, b) => a.metAtMs - b.metAtMs || a.distance - b.distance)
+      .map(({ candidate }) => candidate)
   }
 
   /**

@@ -57,6 +57,11 @@ export function pageIdOf(peerId: string): number {
   return pageIdAt(scratchSuffix, 0)
 }
 
+function pageIdOfRecord(words: Int32Array, at: number): number {
+  const peerIdOffset = words.byteOffset + 4 * (at + CHANGE_PEER_DETAILS_OFFSET)
+  return pageIdAt(new Uint16Array(words.buffer, peerIdOffset + 2, IPV6_ENDPOINT_UINT16S), 0)
+}
+
 function pageIdAt(suffixes: Uint16Array, position: number): number {
   let hash = 0
   for (let n = 0; n < IPV6_ENDPOINT_UINT16S; n++) {
@@ -280,6 +285,7 @@ export class WebAnnouncer extends Announcer {
     const positions = order.take(want, words[at + CHANGE.offsets.key]!, {
       metAtMs: history.metAtMs,
       isBusy: history.isBusy,
+      senderPageId: () => pageIdOfRecord(words, at),
       pageIdOf: (i) => pageIdAt(this.peerIdSuffixes, i),
       isLocal: (i) => (ownerReplicaMaskOf(peers6, unitOfHandle(selectedPeerSlots[i]!)) & ownBit) !== 0,
     })
