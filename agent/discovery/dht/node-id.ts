@@ -63,14 +63,7 @@ export function deriveBep42NodeId(address: string, random: Uint8Array): Uint8Arr
 /** True for loopback, private, link-local and unique local addresses. */
 export function isLocalAddress(address: string): boolean {
   if (address.includes(':')) return /^(::1$|f[cd]|fe[89ab])/.test(address)
-  const [a, b] = address.split('.').map(Number) as [number, number]
-  return (
-    a === 10 ||
-    a === 127 ||
-    (a === 172 && b >= 16 && b < 32) ||
-    (a === 192 && b === 168) ||
-    (a === 169 && b === 254)
-  )
+  return /^(10|127|172\.(1[6-9]|2\d|3[01])|192\.168|169\.254)\./.test(address)
 }
 
 /** False for multicast, unspecified and reserved addresses. */
