@@ -40,29 +40,29 @@ export async function copyConfigTo(node: ShardNode, shard: number): Promise<void
 export class ConfigLease {
   private readonly node: ShardNode
   /** What shard 0 has recently named as its newest configuration, with the lease that each would give. */
-  private offers: { readonly newest: ConfigProgress; readonly untilMs: number }[] = []
+  private grants: { readonly newest: ConfigProgress; readonly untilMs: number }[] = []
 
   constructor(node: ShardNode) {
     this.node = node
   }
 
-  async requestOffer(): Promise<void> {
+  async requestGrant(): Promise<void> {
     const untilMs = this.node.host.nowMs() + CONFIG_LEASE_MS
     const newest = await this.node.callLeader(CONFIG_SHARD, 'newest config', null)
-    this.offers.push({ newest, untilMs })
+    this.grants.push({ newest, untilMs })
     this.extend()
   }
 
   /**
-   * Takes the latest offer whose changes this replica has. That need not be the last one, because on a busy
+   * Takes the latest grant whose changes this replica has. That need not be the last one, because on a busy
    * site, some change is always on its way.
    */
   extend(): void {
     const { host } = this.node
     const own = configProgressOf(host.table.store)
-    const taken = this.offers.findLast(({ newest }) => !isConfigBehind(own, newest))
+    const taken = this.grants.findLast(({ newest }) => !isConfigBehind(own, newest))
     if (taken) host.servingState.setConfigLeaseUntil(taken.untilMs)
-    this.offers = this.offers.filter(({ untilMs }) => untilMs > Math.max(host.nowMs(), taken?.untilMs ?? 0))
+    this.grants = this.grants.filter(({ untilMs }) => untilMs > Math.max(host.nowMs(), taken?.untilMs ?? 0))
   }
 }
 

@@ -60,7 +60,7 @@ export class ShardController {
     const isCoordinator = routes.localShard === CONFIG_SHARD
     if (!isCoordinator && topology !== null && !isRemoved) {
       this.startIfDue('checking the configuration', CONFIG_LEASE_INTERVAL_MS, () =>
-        configLease.requestOffer(),
+        configLease.requestGrant(),
       )
       configLease.extend()
     }

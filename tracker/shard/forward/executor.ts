@@ -23,8 +23,8 @@ const { CHANGE_ADDRESS_OFFSET, CHANGE_INFO_HASH_OFFSET, CHANGE_KIND_MASK, IPV6_F
 const { MAX_NUMWANT, MAX_RESPONSE_WORDS, REQUEST_WORDS, RESPONSE_HEADER_WORDS } = records
 
 const OUTPUT_WORDS = 120 * 1024
-/** Further requests for imported slots get `moved`, and wait at their senders. */
-const MAX_HELD_REQUESTS = 4096
+/** Beyond these limits, requests for imported slots get `moved`, and wait at their senders. */
+const [MAX_HELD_REQUESTS, MAX_HOLD_MS] = [4096, 1000]
 
 /** Takes the response records in words[0..count), which are valid only during the call. */
 export type ResponseSink = (words: Int32Array, count: number) => void
@@ -49,6 +49,8 @@ type PendingRequest = PendingCommit & {
   readonly flags: number
 }
 
+type HeldRequest = { readonly words: Int32Array; readonly sink: ResponseSink }
+
 export class Executor {
   readonly pendingChanges: PendingChanges<PendingRequest>
   private readonly options: ExecutorOptions
@@ -70,7 +72,8 @@ export class Executor {
    * The requests for slots that this shard has imported but does not serve yet. Their senders have learned of
    * the release first, and each retry would cost them a round trip.
    */
-  private readonly heldRequests: { readonly words: Int32Array; readonly sink: ResponseSink }[] = []
+  private readonly heldBySlot = new Map<number, { untilMs: number; requests: HeldRequest[] }>()
+  private heldCount = 0
 
   constructor(options: ExecutorOptions) {
     this.options = options
@@ -81,46 +84,65 @@ export class Executor {
   }
 
   get hasHeldRequests(): boolean {
-    return this.heldRequests.length > 0
+    return this.heldCount > 0
   }
 
   /** Executes the request records in words[from..end). The responses to changes follow after their commit. */
   execute(words: Int32Array, from: number, end: number, sink: ResponseSink, nowMs: number): void {
+    // A request must not overtake an earlier one of its client.
+    if (this.hasHeldRequests) this.releaseHeldRequests(nowMs)
     this.pipeline.beginBatch(nowMs)
     for (let at = from; at + REQUEST_WORDS <= end; at += REQUEST_WORDS)
-      this.executeRecord(words, at, sink, nowMs)
+      if (!this.tryHold(words, at, sink, nowMs)) this.executeRecord(words, at, sink, nowMs)
     this.endBatch()
   }
 
-  retryHeldRequests(nowMs: number): void {
+  /** Executes the held requests that need not or may not wait longer. Call it often while there are any. */
+  releaseHeldRequests(nowMs: number): void {
     this.pipeline.beginBatch(nowMs)
-    for (const { words, sink } of this.heldRequests.splice(0)) this.executeRecord(words, 0, sink, nowMs)
+    for (const [slot, { untilMs, requests }] of this.heldBySlot) {
+      if (nowMs < untilMs && this.isArriving(slot)) continue
+      this.heldBySlot.delete(slot)
+      this.heldCount -= requests.length
+      for (const { words, sink } of requests) this.executeRecord(words, 0, sink, nowMs)
+    }
     this.endBatch()
+  }
+
+  private tryHold(words: Int32Array, at: number, sink: ResponseSink, nowMs: number): boolean {
+    const { routes } = this.pipeline
+    if (routes.state().incoming === null || this.heldCount >= MAX_HELD_REQUESTS) return false
+    const slot = routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET)
+    if (!this.isArriving(slot) || remainingMsOf(words, at, nowMs) <= MAX_HOLD_MS) return false
+    const held = this.heldBySlot.getOrInsert(slot, { untilMs: nowMs + MAX_HOLD_MS, requests: [] })
+    held.requests.push({ words: words.slice(at, at + REQUEST_WORDS), sink })
+    this.heldCount++
+    return true
+  }
+
+  /** True if this replica's state is current, and says that it imports the slot from its owner. */
+  private isArriving(slot: number): boolean {
+    const { routes, hasLease } = this.pipeline
+    const owner = routes.ownerOf(slot)
+    return (
+      hasLease && importsOf(routes.state()).some(({ from, slots }) => from === owner && slots.includes(slot))
+    )
   }
 
   private executeRecord(words: Int32Array, at: number, sink: ResponseSink, nowMs: number): void {
     const id = words[at + records.REQUEST_ID]!
     const attempt = words[at + records.REQUEST_ATTEMPT]!
     const flags = words[at + records.REQUEST_FLAGS]!
-    const remainingMs = (words[at + records.REQUEST_DEADLINE]! - nowMs) | 0
-    const submittedAtMs = nowMs - Math.max(0, this.options.requestTimeoutMs - remainingMs)
+    const submittedAtMs = nowMs - Math.max(0, this.options.requestTimeoutMs - remainingMsOf(words, at, nowMs))
     this.beginResponse(sink, id, attempt)
     this.decode(words, at, flags, submittedAtMs)
     const result = this.executeRequest(flags, words[at + records.REQUEST_MIN_INDEX]!)
-    if (result === outcomes.AWAIT_COMMIT) {
+    if (result !== outcomes.AWAIT_COMMIT) this.encode(result)
+    else {
       for (let i = 0; i < WORDS_PER_CHANGE_RECORD; i++) this.changeRecord[i] = words[at + i]!
       const pending = { sink, id, attempt, flags, submittedAtMs, timedOut: false }
       this.pendingChanges.tryAddChange(this.changeRecord, pending)
-    } else if (result === outcomes.FORWARD && this.mayHold(words, at))
-      this.heldRequests.push({ words: words.slice(at, at + REQUEST_WORDS), sink })
-    else this.encode(result)
-  }
-
-  private mayHold(words: Int32Array, at: number): boolean {
-    const { routes, hasLease } = this.pipeline
-    if (!hasLease || this.heldRequests.length >= MAX_HELD_REQUESTS) return false
-    const slot = routes.slotOf(words, at + CHANGE_INFO_HASH_OFFSET)
-    return importsOf(routes.state()).some(({ slots }) => slots.includes(slot))
+    }
   }
 
   private endBatch(): void {
@@ -243,4 +265,8 @@ export class Executor {
     if (this.outputOffset > 0) this.outputSink!(this.output, this.outputOffset)
     this.outputOffset = 0
   }
+}
+
+function remainingMsOf(words: Int32Array, at: number, nowMs: number): number {
+  return (words[at + records.REQUEST_DEADLINE]! - nowMs) | 0
 }

@@ -195,34 +195,36 @@ test('the owning shard rejects a scrape whose passkey it has revoked or requires
   assert.equal(scrape(number), UNAUTHORIZED)
 })
 
-test('the target of a migration holds a request until it serves the slot, or the deadline passes', () => {
+test('the target of a migration holds a request for a while, unless the slot is served or has moved on', () => {
   const f = new ForwarderFixture()
   const executor = f.createExecutor()
-  const routes = new ShardRoutes(f.table.store)
   const { control } = f.table.store
-  const receive = (words: Int32Array, count: number) => f.forwarder.receiveResponses(words, 0, count, f.nowMs)
-  const send = () => {
-    f.announce(0)
-    const request = f.forward()[0]!.requests[0]!
-    executor.execute(request, 0, request.length, receive, f.nowMs + CLOCK_OFFSET_MS)
+  const statuses: number[] = []
+  const sink = (words: Int32Array, count: number) => {
+    for (let at = 0; at < count; at += words[at + records.RESPONSE_LENGTH]!)
+      statuses.push(words[at + records.RESPONSE_STATUS]!)
   }
-  const statusesAfter = (ms: number) => {
-    assert.deepEqual(f.forward(ms), [], 'the request is not sent again')
-    executor.retryHeldRequests(f.nowMs + CLOCK_OFFSET_MS)
-    return f.takeResponses().map(([, status]) => status)
+  f.announce(0)
+  const request = f.forward()[0]!.requests[0]!
+  const sendAt = (ms: number) => {
+    executor.execute(request, 0, request.length, sink, CLOCK_OFFSET_MS + ms)
+    return statuses.splice(0)
   }
-  control.isSharded = control.configVersion = control.slots[0] = 1
+  const checkAt = (ms: number) => {
+    executor.releaseHeldRequests(CLOCK_OFFSET_MS + ms)
+    return statuses.splice(0)
+  }
   const migration = { from: 1, fromSerial: 1, to: 0, toSerial: 0, attempt: 1, term: 1, slots: [0] }
-  routes.update(() => ({
-    ...INITIAL_SHARD_STATE,
-    incoming: { ...migration, chunks: 1, isOverCapacity: false },
-  }))
-  send()
-  assert.deepEqual([statusesAfter(500), statusesAfter(TIMEOUT_MS)], [[], [COMMIT_UNKNOWN]])
-  assert.equal(executor.hasHeldRequests, false)
-  send()
+  const incoming = { ...migration, chunks: 1, isOverCapacity: false }
+  new ShardRoutes(f.table.store).update(() => ({ ...INITIAL_SHARD_STATE, incoming }))
+  control.isSharded = control.configVersion = control.slots[0] = 1
+  assert.deepEqual([sendAt(0), checkAt(500), checkAt(1000), sendAt(1000)], [[], [], [STATUS_MOVED], []])
   control.slots[0] = 0
-  assert.deepEqual(statusesAfter(500), [SERVED])
+  assert.deepEqual(sendAt(1001), [SERVED, SERVED], 'a new request does not overtake the held one')
+  control.slots[0] = 2
+  assert.deepEqual(sendAt(1002), [STATUS_MOVED], 'another shard owns the slot')
+  control.slots[0] = 1
+  assert.deepEqual(sendAt(TIMEOUT_MS - 500), [STATUS_MOVED], 'the deadline could pass')
 })
 
 for (const index of [100, 2 ** 31, 2 ** 32 + 5])

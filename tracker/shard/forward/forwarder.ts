@@ -4,7 +4,7 @@
 // Only the replica that received a request from its client ever forwards it, so there are no loops. If the
 // recipient responds `moved`, the request is retried once at the owner that it names. Otherwise the request
 // is parked here until its deadline and routed again at growing intervals. That covers a frozen slot, an
-// election and a lost link. The target of a migration holds a request instead (executor.ts).
+// election and a lost link. The target of a migration may also hold a request (executor.ts).
 //
 // A request names the highest log index that its shard has reported. A recipient that has not applied it yet
 // responds `moved`, so responses do not go back in time when the recipient changes.

@@ -26,7 +26,7 @@ const MAX_QUEUED_REFRESH_WORDS = 131_072
 const PAUSE_PER_BATCH_MS = 6
 const MAX_PAUSE_MS = 12
 const DEADLINE_CHECK_INTERVAL_MS = 100
-const HELD_REQUEST_RETRY_MS = 10
+const HOLD_CHECK_INTERVAL_MS = 10
 /** A replica that has just started assumes for this long that the shards with lower numbers are live. */
 const STARTUP_GRACE_MS = 3000
 const LOCAL_LINK_NUMBER = -1
@@ -72,7 +72,7 @@ export class ShardNetwork {
   private readonly commonWords: Int32Array<SharedArrayBuffer>
   private readonly startedMs = monotonicMs()
   private executor: Executor | null = null
-  private retryTimer: NodeJS.Timeout | undefined
+  private holdTimer: NodeJS.Timeout | undefined
   private nextDeadlineCheckMs = 0
   private isClosed = false
 
@@ -173,11 +173,11 @@ export class ShardNetwork {
   private watchUnanswered(executor: Executor): void {
     executor.pendingChanges.watchCommitResults(this.respondAfterCommits)
     if (!executor.hasHeldRequests) return
-    this.retryTimer ??= setTimeout(() => {
-      this.retryTimer = undefined
-      executor.retryHeldRequests(monotonicMs())
+    this.holdTimer ??= setTimeout(() => {
+      this.holdTimer = undefined
+      executor.releaseHeldRequests(monotonicMs())
       this.watchUnanswered(executor)
-    }, HELD_REQUEST_RETRY_MS)
+    }, HOLD_CHECK_INTERVAL_MS)
   }
 
   private readonly respondAfterCommits = (): boolean => {
@@ -197,7 +197,7 @@ export class ShardNetwork {
 
   close(): void {
     this.isClosed = true
-    clearTimeout(this.retryTimer)
+    clearTimeout(this.holdTimer)
     this.respondAfterCommits()
     this.wakeForwarder()
     this.links.close()
