@@ -69,6 +69,7 @@ export function forwardingInterceptor(forwarder: () => LeaderForwarder | null): 
 
 export class LeaderForwarder {
   private readonly options: ForwarderOptions
+  private pendingStatus: ReturnType<ReplicaHandle['status']> | null = null
 
   /** Also begins to serve the calls that other replicas forward. */
   constructor(options: ForwarderOptions) {
@@ -87,7 +88,7 @@ export class LeaderForwarder {
     from: CallerWithAddress,
     shard?: number,
   ): Promise<Message | null> {
-    const { store, replica, requestTimeoutMs } = this.options
+    const { store, requestTimeoutMs } = this.options
     if (!FORWARDED_METHODS.includes(method)) return null
     const routes = new ShardRoutes(store)
     shard ??= servingShardOf(routes, method, message)
@@ -97,7 +98,7 @@ export class LeaderForwarder {
       monotonicMs() < endMs;
       await sleep(LEADER_POLL_INTERVAL_MS)
     ) {
-      const { role, leaderId, members } = await replica.status()
+      const { role, leaderId, members } = await this.pollStatus()
       if (role === 'leader' && !isForOtherShard) return null
       const target = isForOtherShard ? shard : members.find(({ id }) => id === leaderId)?.address
       if (target === undefined) continue
@@ -115,6 +116,11 @@ export class LeaderForwarder {
       return fromBinary(method.output, Uint8Array.fromBase64(result.response))
     }
     return null
+  }
+
+  /** Calls share their polls, which would otherwise keep a busy replica from catching up. */
+  private pollStatus(): ReturnType<ReplicaHandle['status']> {
+    return (this.pendingStatus ??= this.options.replica.status().finally(() => (this.pendingStatus = null)))
   }
 
   /** Resolves with the result of a call, or with null if it was not sent by the time `sendByMs`. */
@@ -144,10 +150,10 @@ export class LeaderForwarder {
 
   /** Waits for a change, so that the caller's next read at this replica shows it. */
   private async awaitApplied(index: number): Promise<void> {
-    const { replica, requestTimeoutMs } = this.options
+    const { requestTimeoutMs } = this.options
     // The change may have removed this replica, which then stops.
     const isBehind = () =>
-      replica.status().then(
+      this.pollStatus().then(
         ({ appliedIndex }) => appliedIndex < index,
         () => false,
       )
