@@ -1,6 +1,7 @@
 // The migrations of the planned mode (../runner/planned.ts): a shard is added or removed on an ordinary
 // network, without any fault. This simulator has no Raft and no forwarder, so it checks what would make those
-// fail: a queue that makes a link late, and a slot that waits for longer than a join can.
+// fail: a queue that makes a link late, and a slot that waits for longer than a join can. Before
+// that, the configuration changes continuously, which must not cost a shard its lease.
 
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Outcome } from '@skep/testing/sim/simulator.ts'
