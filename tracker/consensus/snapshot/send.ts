@@ -98,11 +98,21 @@ export class TransferSender {
     return true
   }
 
+  /**
+   * As many bytes as the log grows meanwhile pass unpaced, as they would to any follower. Otherwise, a member
+   * would never catch up while the pacer's rate is below that of new entries.
+   */
   private async sendBacklog(to: number, backlog: Uint8Array[]): Promise<void> {
-    const { pacer, transport } = this.options
+    const { log, pacer, transport } = this.options
     this.backlogByMemberId.set(to, backlog)
+    let [logBytes, freeBytes] = [log.bytes, 0]
     for (let message = backlog.shift(); message !== undefined; message = backlog.shift()) {
-      await pacer.admit(message.length, to)
+      // A compaction shrinks the log.
+      freeBytes += Math.max(0, log.bytes - logBytes)
+      logBytes = log.bytes
+      const unpacedBytes = Math.min(freeBytes, message.length)
+      freeBytes -= unpacedBytes
+      await pacer.admit(message.length - unpacedBytes, to)
       if (this.backlogByMemberId.get(to) !== backlog) return
       transport.send(to, message)
     }

@@ -102,14 +102,28 @@ test('streams that keep starting without delivering a part do not count as an ar
   assert.deepEqual(senderIds, [1, 1, 0])
 })
 
+/** Returns a raftpb.Message with index (6) 5, commit (8), and one entry (7) with data (4). */
+function appendOf(byteCount: number, commit: number): Uint8Array {
+  const entry = [4 * 8 + 2, ...encodeVarint(byteCount), ...new Uint8Array(byteCount)]
+  return Uint8Array.of(6 * 8, 5, 8 * 8, commit, 7 * 8 + 2, ...encodeVarint(entry.length), ...entry)
+}
+
+test('the pacer is not charged for as many bytes of a backlog as the log grows meanwhile', async (t) => {
+  const w = newTransferFixture(await memoryLog(), await memoryLog())
+  let logBytes = 0
+  t.mock.getter(w.senderLog, 'bytes', () => logBytes)
+  const admit = t.mock.method(w.pacer, 'admit')
+  const append = appendOf(16_000, 6)
+  for (let i = 0; i < 3; i++) w.sender.deferAppend(2, append)
+  logBytes += append.length + 100
+  await new Promise(setImmediate)
+  const charged = admit.mock.calls.map((call) => call.arguments[0])
+  assert.deepEqual(charged, [append.length, 0, append.length - 100])
+})
+
 test('a backlog of committed entries waits for the pacer, in order, until leadership is lost', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(2, 200))
   await runTransfer(w)
-  // A raftpb.Message with index (6) 5, commit (8), and one entry (7) with data (4).
-  const appendOf = (byteCount: number, commit: number) => {
-    const entry = [4 * 8 + 2, ...encodeVarint(byteCount), ...new Uint8Array(byteCount)]
-    return Uint8Array.of(6 * 8, 5, 8 * 8, commit, 7 * 8 + 2, ...encodeVarint(entry.length), ...entry)
-  }
   const [short, long, uncommitted] = [appendOf(100, 6), appendOf(16_000, 6), appendOf(16_000, 5)]
   const defer = (to: number, ...appends: Uint8Array[]) =>
     appends.map((append) => w.sender.deferAppend(to, append))
