@@ -88,7 +88,7 @@ export class BackupStreams {
     if (chunk === undefined || backup.progress === null) return chunk ?? null
     const { bulkPacer } = this.components
     // A copy, because a message to the main thread would clone the whole buffer of a view.
-    const piece = Uint8Array.prototype.slice.call(chunk, 0, bulkPacer.pieceBytes)
+    const piece = Uint8Array.prototype.slice.call(chunk, 0, bulkPacer.pieceBytesTo())
     backup.unsent = chunk.subarray(piece.length)
     await bulkPacer.admit(piece.length)
     backup.progress.bytes += piece.length

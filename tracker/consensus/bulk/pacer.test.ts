@@ -26,6 +26,8 @@ type Network = {
   readonly isDownlink?: boolean
   /** The member that gets the data. Without one, the data is a backup. */
   readonly recipientId?: number
+  /** Starts other transfers, whose data takes another line. */
+  readonly startOthers?: (pacer: BulkPacer) => void
 }
 
 /** Sends for `durationMs`, and returns each sender's share of the line and the longest queue. */
@@ -62,6 +64,7 @@ async function transfer(network: Network, durationMs: number, senderCount = 1) {
       }),
   })
   if (network.earlierRoundTripMs) pacer.addPong(0, -network.earlierRoundTripMs)
+  network.startOthers?.(pacer)
   const shares = Array.from({ length: senderCount }, () => 0)
   const send = async (sender: number): Promise<void> => {
     pacer.restart(recipientId)
@@ -118,6 +121,29 @@ test('a member with a bad link does not slow the data for another member', async
     const { share } = await transfer({ mbit: 100, roundTripsMs: () => [0.3, rttMs], recipientId: 0 }, 5000)
     assert.ok(share > 0.7, `share ${share} at ${rttMs} ms`)
   }
+})
+
+test('a migration that waits for its target does not slow the data for a member', async () => {
+  const startOthers = (pacer: BulkPacer) =>
+    void pacer.admitCall(pacer.start('migration', 'shard 1', 0), 1000, () => new Promise(() => {}))
+  const { share } = await transfer(
+    { mbit: 100, roundTripsMs: () => [0.3, 0.3], recipientId: 0, startOthers },
+    5000,
+  )
+  assert.ok(share > 0.7, `share ${share}`)
+})
+
+test('data for a near member does not speed up a backup over a narrow line', async () => {
+  const startOthers = async (pacer: BulkPacer) => {
+    pacer.restart(1)
+    for (;;) await pacer.admit(pacer.pieceBytesTo(1), 1)
+  }
+  const { share, longestQueueMs } = await transfer(
+    { mbit: 4, roundTripsMs: () => [20, 0.3], isDownlink: true, startOthers },
+    1000,
+  )
+  assert.ok(share > 0.3, `share ${share}`)
+  assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
 })
 
 test('does not take the delays of busy processors for a queue', async () => {

@@ -1,16 +1,9 @@
 // Makes a replica's snapshots, backlogs, backups and migrations yield to Raft's messages. They take turns to
-// send small pieces at one shared rate (rate.ts). Meanwhile, the pacer pings the other members, because their
-// probes are too rare to show a queue in time.
+// send small pieces, and each turn lasts as long as its piece takes at its recipient's rate (rate.ts).
+// Meanwhile, the pacer pings the other members, because their probes are too rare to show a queue in time.
 
 import { transferProgress } from './progress.ts'
-import {
-  MAX_COMMIT_QUEUE_MS,
-  MIN_BYTES_PER_MS,
-  Path,
-  PIECE_MS,
-  pieceBytesAt,
-  updateSharedRate,
-} from './rate.ts'
+import { MAX_COMMIT_QUEUE_MS, Path, PIECE_MS, pieceBytesAt, updateSharedRate } from './rate.ts'
 
 /** A sender that is this late, as after a timer, may catch up. */
 const MAX_LATENESS_MS = 5
@@ -37,13 +30,13 @@ export type BulkProgress = {
 export class BulkPacer {
   /** The backups and migrations in progress. Snapshots have a status of their own. */
   private readonly progress = new Set<BulkProgress>()
-  /** The shared rate at the latest piece. */
-  bytesPerMs = MIN_BYTES_PER_MS
   private readonly options: BulkPacerOptions
   private readonly pathsByRecipient = new Map<BulkProgress, Path>()
   private pathsByMemberId = new Map<number, Path>()
   private readonly lastPieceAtMsByMemberId = new Map<number, number>()
-  /** The bytes that have been sent ahead of the rate, as of `updatedAtMs`. */
+  /** The recipient of the latest piece, if that is a member. */
+  private latestMemberId: number | undefined
+  /** The bytes that have been sent ahead of that recipient's rate, as of `updatedAtMs`. */
   private aheadBytes = 0
   private updatedAtMs = Number.NEGATIVE_INFINITY
   private pingedAtMs = Number.NEGATIVE_INFINITY
@@ -54,15 +47,20 @@ export class BulkPacer {
     this.options = options
   }
 
-  /** The number of bytes that may be sent at once. It is Infinity if no other machine is reachable. */
-  get pieceBytes(): number {
-    return pieceBytesAt(this.bytesPerMs)
+  /**
+   * Returns the current rate, or Infinity if no other machine is reachable. Here and below, `memberId` is the
+   * recipient, if that is a member.
+   */
+  bytesPerMsTo(memberId?: number): number {
+    return updateSharedRate(this.pathsTo(memberId), this.options.now())
   }
 
-  /**
-   * Returns to the initial rate. Call it before each transfer, which may take a narrower line. Here and
-   * below, `memberId` is the recipient, if that is a member.
-   */
+  /** Returns the number of bytes that may be sent at once, which may also be Infinity. */
+  pieceBytesTo(memberId?: number): number {
+    return pieceBytesAt(this.bytesPerMsTo(memberId))
+  }
+
+  /** Returns to the initial rate. Call it before each transfer, which may take a narrower line. */
   restart(memberId?: number): void {
     for (const path of this.allPaths) path.restart()
     const nowMs = this.options.now()
@@ -95,7 +93,7 @@ export class BulkPacer {
     const hasWaited = await this.admit(byteCount)
     const sentAtMs = now()
     progress.bytes += byteCount
-    path.addPing({ sentAtMs, testedRate: hasWaited ? this.bytesPerMs : 0 })
+    path.addPing({ sentAtMs, testedRate: hasWaited ? this.bytesPerMsTo() : 0 })
     void call().then(() => path.addResponse(sentAtMs, now()))
   }
 
@@ -117,7 +115,7 @@ export class BulkPacer {
   /** Yields `bytes` in pieces, each when it may be sent. */
   async *split(bytes: Uint8Array, memberId?: number): AsyncGenerator<Uint8Array> {
     for (let at = 0; at < bytes.length; ) {
-      const piece = bytes.subarray(at, at + this.pieceBytes)
+      const piece = bytes.subarray(at, at + this.pieceBytesTo(memberId))
       await this.admit(piece.length, memberId)
       at += piece.length
       yield piece
@@ -136,11 +134,13 @@ export class BulkPacer {
       for (this.update(now()); this.aheadBytes > 0; this.update(now())) {
         hasWaited = this.hasWaitedSincePing = true
         // The rate can change during the wait.
-        await pause(Math.min(PIECE_MS, Math.ceil(this.aheadBytes / this.bytesPerMs)))
+        await pause(Math.min(PIECE_MS, Math.ceil(this.aheadBytes / this.bytesPerMsTo(this.latestMemberId))))
       }
       // The ping goes first, so that it measures the queue without this piece.
       if (now() - this.pingedAtMs >= PIECE_MS - MAX_LATENESS_MS) this.ping(now())
-      this.aheadBytes += byteCount
+      // The bytes that a fast path has left over would be a burst on a slow one.
+      this.aheadBytes = byteCount + (memberId === this.latestMemberId ? this.aheadBytes : 0)
+      this.latestMemberId = memberId
       return hasWaited
     }))
   }
@@ -155,18 +155,17 @@ export class BulkPacer {
 
   /**
    * Returns the paths on which the data can cause a queue. The route of a backup or a migration is unknown.
-   * Data for a member takes that member's path, so the bad link of another member must not slow it.
+   * Data for a member takes that member's path, so neither another member nor a migration's target slows it.
    */
-  private pathsInUse(nowMs: number): Path[] {
-    const paths = [...this.pathsByMemberId].flatMap(([id, path]) => (this.isRecipient(id, nowMs) ? path : []))
-    return this.progress.size === 0 && paths.length > 0 ? paths : this.allPaths
+  private pathsTo(memberId: number | undefined): Path[] {
+    const path = memberId === undefined ? undefined : this.pathsByMemberId.get(memberId)
+    return path ? [path] : this.allPaths
   }
 
   private update(nowMs: number): void {
-    this.bytesPerMs = updateSharedRate(this.pathsInUse(nowMs), nowMs)
-    const leftBytes = this.aheadBytes - this.bytesPerMs * (nowMs - this.updatedAtMs)
-    this.aheadBytes =
-      this.bytesPerMs === Infinity ? 0 : Math.max(-this.bytesPerMs * MAX_LATENESS_MS, leftBytes)
+    const bytesPerMs = this.bytesPerMsTo(this.latestMemberId)
+    const leftBytes = this.aheadBytes - bytesPerMs * (nowMs - this.updatedAtMs)
+    this.aheadBytes = bytesPerMs === Infinity ? 0 : Math.max(-bytesPerMs * MAX_LATENESS_MS, leftBytes)
     this.updatedAtMs = nowMs
   }
 
@@ -174,8 +173,10 @@ export class BulkPacer {
   private ping(nowMs: number): void {
     const ids = this.options.pingMembers()
     this.pathsByMemberId = new Map(ids.map((id) => [id, this.pathsByMemberId.get(id) ?? new Path()]))
-    const testedRate = this.hasWaitedSincePing ? this.bytesPerMs : 0
-    for (const path of this.pathsByMemberId.values()) path.addPing({ sentAtMs: nowMs, testedRate })
+    const testedPaths = this.hasWaitedSincePing ? this.pathsTo(this.latestMemberId) : []
+    const rate = updateSharedRate(testedPaths, nowMs)
+    for (const path of this.pathsByMemberId.values())
+      path.addPing({ sentAtMs: nowMs, testedRate: testedPaths.includes(path) ? rate : 0 })
     this.pingedAtMs = nowMs
     this.hasWaitedSincePing = false
   }

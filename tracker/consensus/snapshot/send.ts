@@ -100,20 +100,21 @@ export class TransferSender {
 
   /**
    * As many bytes as the log grows meanwhile pass unpaced, as they would to any follower. Otherwise, a member
-   * would never catch up while the pacer's rate is below that of new entries.
+   * would never catch up while the pacer's rate is below that of new entries. Short appends share a turn.
    */
   private async sendBacklog(to: number, backlog: Uint8Array[]): Promise<void> {
     const { log, pacer, transport } = this.options
     this.backlogByMemberId.set(to, backlog)
-    let [logBytes, freeBytes] = [log.bytes, 0]
+    let [logBytes, unpacedBytes] = [log.bytes, 0]
     for (let message = backlog.shift(); message !== undefined; message = backlog.shift()) {
       // A compaction shrinks the log.
-      freeBytes += Math.max(0, log.bytes - logBytes)
+      unpacedBytes += message.length - Math.max(0, log.bytes - logBytes)
       logBytes = log.bytes
-      const unpacedBytes = Math.min(freeBytes, message.length)
-      freeBytes -= unpacedBytes
-      await pacer.admit(message.length - unpacedBytes, to)
-      if (this.backlogByMemberId.get(to) !== backlog) return
+      if (unpacedBytes >= MIN_BACKLOG_APPEND_BYTES) {
+        await pacer.admit(unpacedBytes, to)
+        if (this.backlogByMemberId.get(to) !== backlog) return
+        unpacedBytes = 0
+      }
       transport.send(to, message)
     }
     this.backlogByMemberId.delete(to)

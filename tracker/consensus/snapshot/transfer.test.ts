@@ -118,7 +118,7 @@ test('the pacer is not charged for as many bytes of a backlog as the log grows m
   logBytes += append.length + 100
   await new Promise(setImmediate)
   const charged = admit.mock.calls.map((call) => call.arguments[0])
-  assert.deepEqual(charged, [append.length, 0, append.length - 100])
+  assert.deepEqual(charged, [append.length, append.length - 100])
 })
 
 test('a backlog of committed entries waits for the pacer, in order, until leadership is lost', async () => {

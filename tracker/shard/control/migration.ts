@@ -145,7 +145,7 @@ export class SlotMover {
     // A narrow line already keeps the work small.
     const isBusy =
       this.requestRate() > BUSY_REQUEST_RATE &&
-      slotsOf(MAX_PLANNED_COPY_MS * host.bulkPacer.bytesPerMs) >= maxCount
+      slotsOf(MAX_PLANNED_COPY_MS * host.bulkPacer.bytesPerMsTo()) >= maxCount
     const count = Math.min(
       maxCount,
       slotsOf(this.migrationBytes),
@@ -184,7 +184,7 @@ export class SlotMover {
     const { configVersion } = routes
     const slots = new Set(migration.slots)
     const { bulkPacer } = host
-    const chunkWords = Math.min(MAX_CHUNK_WORDS, Math.floor(bulkPacer.pieceBytes / 4))
+    const chunkWords = Math.min(MAX_CHUNK_WORDS, Math.floor(bulkPacer.pieceBytesTo() / 4))
     const imports: Promise<unknown>[] = []
     let failure: Error | undefined
     const commit = async (entry: Uint8Array, index: number): Promise<void> => {
