@@ -135,12 +135,11 @@ test('a migration that waits for its target does not slow the data for a member'
 
 test('data for a near member does not speed up a backup over a narrow line', async () => {
   const startOthers = async (pacer: BulkPacer) => {
-    pacer.restart(1)
-    for (;;) await pacer.admit(pacer.pieceBytesTo(1), 1)
+    for (;;) await pacer.admit(16_000, 1)
   }
   const { share, longestQueueMs } = await transfer(
     { mbit: 4, roundTripsMs: () => [20, 0.3], isDownlink: true, startOthers },
-    1000,
+    5000,
   )
   assert.ok(share > 0.3, `share ${share}`)
   assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)

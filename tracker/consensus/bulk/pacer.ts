@@ -138,7 +138,7 @@ export class BulkPacer {
       }
       // The ping goes first, so that it measures the queue without this piece.
       if (now() - this.pingedAtMs >= PIECE_MS - MAX_LATENESS_MS) this.ping(now())
-      // The bytes that a fast path has left over would be a burst on a slow one.
+      // The bytes that a fast path has left over would let a piece pass a slow one unpaced.
       this.aheadBytes = byteCount + (memberId === this.latestMemberId ? this.aheadBytes : 0)
       this.latestMemberId = memberId
       return hasWaited
