@@ -116,7 +116,7 @@ test('reaches the rate of a LAN within a fraction of a second', async () => {
   assert.ok(share > 0.7, `share ${share}`)
 })
 
-test('a member with a bad link does not slow the data for another member', async () => {
+test('a member with a bad link that gets no data does not slow the data for another member', async () => {
   for (const rttMs of [1500, Infinity]) {
     const { share } = await transfer({ mbit: 100, roundTripsMs: () => [0.3, rttMs], recipientId: 0 }, 5000)
     assert.ok(share > 0.7, `share ${share} at ${rttMs} ms`)
@@ -143,6 +143,19 @@ test('data for a near member does not speed up a backup over a narrow line', asy
   )
   assert.ok(share > 0.3, `share ${share}`)
   assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
+})
+
+test("the long turns of a slow member's backlog do not let another member's pieces grow", async () => {
+  const startOthers = async (pacer: BulkPacer) => {
+    for (;;) await pacer.admit(16_000, 1)
+  }
+  for (const mbit of [1, 4]) {
+    const { longestQueueMs } = await transfer(
+      { mbit, roundTripsMs: () => [20, 600], jitterMs: 10, isDownlink: true, recipientId: 0, startOthers },
+      60_000,
+    )
+    assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms at ${mbit} Mbit/s`)
+  }
 })
 
 test('does not take the delays of busy processors for a queue', async () => {

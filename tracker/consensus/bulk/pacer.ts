@@ -31,7 +31,7 @@ export class BulkPacer {
   /** The backups and migrations in progress. Snapshots have a status of their own. */
   private readonly progress = new Set<BulkProgress>()
   private readonly options: BulkPacerOptions
-  private readonly pathsByRecipient = new Map<BulkProgress, Path>()
+  private readonly pathsByMigration = new Map<BulkProgress, Path>()
   private pathsByMemberId = new Map<number, Path>()
   private readonly lastPieceAtMsByMemberId = new Map<number, number>()
   /** The recipient of the latest piece, if that is a member. */
@@ -48,19 +48,24 @@ export class BulkPacer {
   }
 
   /**
-   * Returns the current rate, or Infinity if no other machine is reachable. Here and below, `memberId` is the
-   * recipient, if that is a member.
+   * Adapts the rate to the latest pings and returns it, or Infinity if no other machine is reachable. Here and
+   * below, `memberId` is the recipient, if that is a member.
    */
   bytesPerMsTo(memberId?: number): number {
     return updateSharedRate(this.pathsTo(memberId), this.options.now())
   }
 
-  /** Returns the number of bytes that may be sent at once, which may also be Infinity. */
+  /**
+   * Returns the number of bytes that may be sent at once, which may also be Infinity. It suits the slowest
+   * member that gets data: that member's long turns hide the queues of the others, whose windows then grow.
+   */
   pieceBytesTo(memberId?: number): number {
-    return pieceBytesAt(this.bytesPerMsTo(memberId))
+    const nowMs = this.options.now()
+    const recipientIds = [...this.pathsByMemberId.keys()].filter((id) => this.isRecipient(id, nowMs))
+    return pieceBytesAt(Math.min(...[memberId, ...recipientIds].map((id) => this.bytesPerMsTo(id))))
   }
 
-  /** Returns to the initial rate. Call it before each transfer, which may take a narrower line. */
+  /** Returns all paths to the initial rate. Call it before each transfer, which may take a narrower line. */
   restart(memberId?: number): void {
     for (const path of this.allPaths) path.restart()
     const nowMs = this.options.now()
@@ -73,14 +78,14 @@ export class BulkPacer {
   start(kind: BulkProgress['kind'], recipient: string, totalBytes: number): BulkProgress {
     const progress = { kind, recipient, startedAtMs: this.options.now(), bytes: 0, totalBytes }
     this.progress.add(progress)
-    if (kind === 'migration') this.pathsByRecipient.set(progress, new Path(MAX_COMMIT_QUEUE_MS))
+    if (kind === 'migration') this.pathsByMigration.set(progress, new Path(MAX_COMMIT_QUEUE_MS))
     this.restart()
     return progress
   }
 
   end(progress: BulkProgress): void {
     this.progress.delete(progress)
-    this.pathsByRecipient.delete(progress)
+    this.pathsByMigration.delete(progress)
   }
 
   /**
@@ -89,7 +94,7 @@ export class BulkPacer {
    */
   async admitCall(progress: BulkProgress, byteCount: number, call: () => Promise<unknown>): Promise<void> {
     const { now } = this.options
-    const path = this.pathsByRecipient.get(progress)!
+    const path = this.pathsByMigration.get(progress)!
     const hasWaited = await this.admit(byteCount)
     const sentAtMs = now()
     progress.bytes += byteCount
@@ -146,7 +151,7 @@ export class BulkPacer {
   }
 
   private get allPaths(): Path[] {
-    return [...this.pathsByMemberId.values(), ...this.pathsByRecipient.values()]
+    return [...this.pathsByMemberId.values(), ...this.pathsByMigration.values()]
   }
 
   private isRecipient(memberId: number, nowMs: number): boolean {
@@ -155,7 +160,7 @@ export class BulkPacer {
 
   /**
    * Returns the paths on which the data can cause a queue. The route of a backup or a migration is unknown.
-   * Data for a member takes that member's path, so neither another member nor a migration's target slows it.
+   * Data for a member takes that member's path, so other transfers slow it only by taking their turns.
    */
   private pathsTo(memberId: number | undefined): Path[] {
     const path = memberId === undefined ? undefined : this.pathsByMemberId.get(memberId)

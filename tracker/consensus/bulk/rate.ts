@@ -3,7 +3,7 @@
 // TCP fills the queue of a narrow line, and heartbeats then wait in that queue. Like LEDBAT (RFC 6817), this
 // controller therefore treats a rising round-trip time as congestion. Unlike LEDBAT, it gets no
 // acknowledgements of the data. It times pings that pass the same queues, and sends one window in each of
-// their round trips. Each path has its own window, and the slowest path sets the rate.
+// their round trips. Each path has its own window, and the slowest path that data may take sets its rate.
 
 /** A transfer gets this rate whatever the pings show, so that it always ends. It is about 256 kbit/s. */
 export const MIN_BYTES_PER_MS = 32

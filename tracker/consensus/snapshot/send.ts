@@ -105,15 +105,15 @@ export class TransferSender {
   private async sendBacklog(to: number, backlog: Uint8Array[]): Promise<void> {
     const { log, pacer, transport } = this.options
     this.backlogByMemberId.set(to, backlog)
-    let [logBytes, unpacedBytes] = [log.bytes, 0]
+    let [logBytes, owedBytes] = [log.bytes, 0]
     for (let message = backlog.shift(); message !== undefined; message = backlog.shift()) {
       // A compaction shrinks the log.
-      unpacedBytes += message.length - Math.max(0, log.bytes - logBytes)
+      owedBytes += message.length - Math.max(0, log.bytes - logBytes)
       logBytes = log.bytes
-      if (unpacedBytes >= MIN_BACKLOG_APPEND_BYTES) {
-        await pacer.admit(unpacedBytes, to)
+      if (owedBytes >= MIN_BACKLOG_APPEND_BYTES) {
+        await pacer.admit(owedBytes, to)
         if (this.backlogByMemberId.get(to) !== backlog) return
-        unpacedBytes = 0
+        owedBytes = 0
       }
       transport.send(to, message)
     }
