@@ -24,7 +24,8 @@ const { MAX_NUMWANT, MAX_RESPONSE_WORDS, REQUEST_WORDS, RESPONSE_HEADER_WORDS } 
 
 const OUTPUT_WORDS = 120 * 1024
 /** Beyond these limits, requests for imported slots get `moved`, and wait at their senders. */
-const [MAX_HELD_REQUESTS, MAX_HOLD_MS] = [4096, 1000]
+export const MAX_HELD_REQUESTS = 4096
+const MAX_HOLD_MS = 1000
 
 /** Takes the response records in words[0..count), which are valid only during the call. */
 export type ResponseSink = (words: Int32Array, count: number) => void
@@ -89,7 +90,7 @@ export class Executor {
 
   /** Executes the request records in words[from..end). The responses to changes follow after their commit. */
   execute(words: Int32Array, from: number, end: number, sink: ResponseSink, nowMs: number): void {
-    // A request must not overtake an earlier one of its client.
+    // Once a slot is served, its held requests go before the new ones.
     if (this.hasHeldRequests) this.releaseHeldRequests(nowMs)
     this.pipeline.beginBatch(nowMs)
     for (let at = from; at + REQUEST_WORDS <= end; at += REQUEST_WORDS)

@@ -9,6 +9,7 @@ import { settingsEntry } from '../../swarm/entries/entry.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { INITIAL_SHARD_STATE } from '../../swarm/slots/ring/topology.ts'
 import { CHANGE_ADDRESS_OFFSET } from '../../swarm/table/change.ts'
+import { MAX_HELD_REQUESTS } from './executor.ts'
 import { CLOCK_OFFSET_MS, ForwarderFixture, SHARD_COUNT, TIMEOUT_MS } from './fixtures/forwarder.ts'
 import { QUEUE_ENTRIES } from './queue.ts'
 import * as records from './records.ts'
@@ -225,6 +226,8 @@ test('the target of a migration holds a request for a while, unless the slot is 
   assert.deepEqual(sendAt(1002), [STATUS_MOVED], 'another shard owns the slot')
   control.slots[0] = 1
   assert.deepEqual(sendAt(TIMEOUT_MS - 500), [STATUS_MOVED], 'the deadline could pass')
+  const unheld = Array.from({ length: MAX_HELD_REQUESTS + 1 }, () => sendAt(1003)).flat()
+  assert.deepEqual([unheld, checkAt(2003).length], [[STATUS_MOVED], MAX_HELD_REQUESTS])
 })
 
 for (const index of [100, 2 ** 31, 2 ** 32 + 5])
