@@ -48,8 +48,8 @@ export class BulkPacer {
   }
 
   /**
-   * Adapts the rate to the latest pings and returns it, or Infinity if no other machine is reachable. Here and
-   * below, `memberId` is the recipient, if that is a member.
+   * Adapts the rate to the latest pings and returns it, or Infinity if no other machine is reachable. Here
+   * and below, `memberId` is the recipient, if that is a member.
    */
   bytesPerMsTo(memberId?: number): number {
     return updateSharedRate(this.pathsTo(memberId), this.options.now())
