@@ -49,6 +49,7 @@ const LEGITIMATE_ANNOUNCE_INTERVAL_MS = 50
 const ANNOUNCES_PER_COMPLETED_EVENT = 16
 /** Delay before an unanswered request is retried. */
 const REQUEST_RETRY_DELAY_MS = 1500
+const MAX_LAST_RETRIES = 6
 
 type AnnounceFields = {
   readonly address: number
@@ -234,6 +235,9 @@ export async function simulateFlood({
   cluster.crashNode(cluster.leaderNodeNumber(), 'process')
   await pass(FLOOD_DURATION_MS / 2)
   for (const end of ends) end()
+  // The clients' network loses datagrams, so the last announces may need their retries.
+  for (let i = 0; i < MAX_LAST_RETRIES && neighbors.responseCount < neighbors.requestCount; i++)
+    await pass(REQUEST_RETRY_DELAY_MS)
   if (checkers.firstViolation === null) await healAndAwaitRecovery(cluster)
   cluster.destroyRaftGroups()
   const unanswered = neighbors.requestCount - neighbors.responseCount
