@@ -145,18 +145,41 @@ test('data for a near member does not speed up a backup over a narrow line', asy
   assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms`)
 })
 
-test("the long turns of a slow member's backlog do not let another member's pieces grow", async () => {
-  const startOthers = async (pacer: BulkPacer) => {
-    for (;;) await pacer.admit(16_000, 1)
-  }
-  for (const mbit of [1, 4]) {
-    const { longestQueueMs } = await transfer(
-      { mbit, roundTripsMs: () => [20, 600], jitterMs: 10, isDownlink: true, recipientId: 0, startOthers },
-      60_000,
-    )
-    assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms at ${mbit} Mbit/s`)
-  }
-})
+for (const [name, otherRttMs, startOthers] of [
+  [
+    "member's backlog",
+    600,
+    async (pacer: BulkPacer) => {
+      for (;;) await pacer.admit(16_000, 1)
+    },
+  ],
+  [
+    'backup',
+    Infinity,
+    async (pacer: BulkPacer) => {
+      pacer.start('backup', 'admin', 0)
+      for (;;) await pacer.admit(16_000)
+    },
+  ],
+  [
+    'migration',
+    20,
+    async (pacer: BulkPacer) => {
+      const progress = pacer.start('migration', 'shard 1', 0)
+      for (;;) await pacer.admitCall(progress, 16_000, () => new Promise(() => {}))
+    },
+  ],
+] as const)
+  test(`the long turns of a slow ${name} do not let another recipient's pieces grow`, async () => {
+    const roundTripsMs = () => [20, otherRttMs]
+    for (const mbit of [1, 4]) {
+      const { longestQueueMs } = await transfer(
+        { mbit, roundTripsMs, jitterMs: 10, isDownlink: true, recipientId: 0, startOthers },
+        60_000,
+      )
+      assert.ok(longestQueueMs < 350, `queue ${longestQueueMs} ms at ${mbit} Mbit/s`)
+    }
+  })
 
 test('does not take the delays of busy processors for a queue', async () => {
   const { share } = await transfer({ mbit: 100, roundTripsMs: () => [0.3, 0.3], busyMs: 70 }, 15_000)

@@ -57,9 +57,10 @@ export class BulkPacer {
 
   /**
    * Returns the number of bytes that may be sent at once, which may also be Infinity. It suits the slowest
-   * member that gets data: that member's long turns hide the queues of the others, whose windows then grow.
+   * transfer in progress, whose long turns hide the queues of the others, so that their windows grow.
    */
   pieceBytesTo(memberId?: number): number {
+    if (this.progress.size > 0) return pieceBytesAt(this.bytesPerMsTo())
     const nowMs = this.options.now()
     const recipientIds = [...this.pathsByMemberId.keys()].filter((id) => this.isRecipient(id, nowMs))
     return pieceBytesAt(Math.min(...[memberId, ...recipientIds].map((id) => this.bytesPerMsTo(id))))
