@@ -122,12 +122,12 @@ export class Libtorrent {
 function driverCommand(
   action: string,
   options: object,
-  packageFolder = process.env[PACKAGE_VARIABLE],
+  packageFolder = process.env[PACKAGE_VARIABLE] ?? '',
 ): string[] {
   return [
     'env',
-    `PYTHONPATH=${packageFolder ?? ''}`,
-    'python3',
+    `PYTHONPATH=${packageFolder}`,
+    join(packageFolder, 'python'),
     join(import.meta.dirname, 'libtorrent-driver.py'),
     action,
     JSON.stringify(options),

@@ -2,7 +2,7 @@
 // benchmarks. Only `installPackages` modifies the system.
 
 import { execFile, execFileSync, spawnSync } from 'node:child_process'
-import { globSync, mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { globSync, mkdirSync, readdirSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { getOrCreateCachedFolder, keyOf } from './cache.ts'
@@ -10,12 +10,12 @@ import { getOrCreateCachedFolder, keyOf } from './cache.ts'
 export const LIBTORRENT_VERSION = '2.1.1'
 /** The version in qBittorrent 5.1. */
 export const LIBTORRENT_2_0_VERSION = '2.0.11'
+/** PyPI has no build of libtorrent for a newer Python. */
+const LIBTORRENT_PYTHONS = ['python3.13', 'python3.12', 'python3.11']
 /** The newest version whose uTP dependency is still available from Go module proxies. */
 const ANACROLIX_VERSION = 'v1.59.1'
 const RQBIT_VERSION = '9.1.0'
 const BUILD_TIMEOUT_MS = 60 * 60_000
-/** Timeout for pip, in case the index is unreachable. */
-const PIP_TIMEOUT_MS = 120_000
 
 const WEBTORRENT_PACKAGE_JSON = {
   name: 'webtorrent-clients',
@@ -97,20 +97,27 @@ function runBuildTool(tool: string, args: readonly string[], env: NodeJS.Process
   if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
 }
 
-/** Installs libtorrent's binding for the local Python and returns its folder. */
-export function installLibtorrent(version = LIBTORRENT_VERSION): Promise<string> {
-  const run = (...args: string[]): string => {
-    const done = spawnSync('python3', args, { encoding: 'utf8', timeout: PIP_TIMEOUT_MS })
-    if (done.error !== undefined) throw done.error
-    if (done.status !== 0) throw new Error(done.stderr.trim().split('\n').at(-1))
-    return done.stdout.trim()
-  }
-  const python = run('-c', 'import sys; print("%d.%d" % sys.version_info[:2])')
-  return getOrCreateCachedFolder(`libtorrent-${version}-python${python}`, async (folder) => {
+/**
+ * Installs libtorrent's binding and returns its folder. The link `python` in that folder leads to the
+ * interpreter that can load it. Rejects if there is no such interpreter.
+ */
+export async function installLibtorrent(version = LIBTORRENT_VERSION): Promise<string> {
+  const python = findPythonForLibtorrent()
+  return getOrCreateCachedFolder(`libtorrent-${version}-${keyOf([python])}`, async (folder) => {
     const quiet = ['--quiet', '--disable-pip-version-check', '--no-deps', '--only-binary', ':all:']
-    run('-m', 'pip', 'install', ...quiet, '--target', folder, `libtorrent==${version}`)
-    run('-c', `import sys; sys.path.insert(0, ${JSON.stringify(folder)}); import libtorrent`)
+    const install = ['-m', 'pip', 'install', ...quiet, '--target', folder, `libtorrent==${version}`]
+    runBuildTool(python, install, {})
+    runBuildTool(python, ['-c', 'import libtorrent'], { PYTHONPATH: folder })
+    symlinkSync(python, join(folder, 'python'))
   })
+}
+
+function findPythonForLibtorrent(): string {
+  for (const name of LIBTORRENT_PYTHONS) {
+    const found = spawnSync(name, ['-c', 'import sys, pip; print(sys.executable)'], { encoding: 'utf8' })
+    if (found.status === 0) return found.stdout.trim()
+  }
+  throw new Error(`libtorrent needs one of ${LIBTORRENT_PYTHONS.join(', ')}, and its pip module`)
 }
 
 /**
