@@ -8,8 +8,8 @@ import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 const INSTALL_TIMEOUT_MS = 900_000
 /** FlexGet and qbit-manage pin different versions of their dependencies, so each has its own directory. */
 export const PYPI_PACKAGES = {
-  flexget: ['flexget==3.22.8', 'qbittorrent-api==2026.10.1'],
-  monitoring: ['prometheus-qbittorrent-exporter==1.7.0', 'qbittorrent-api==2026.10.1'],
+  flexget: ['flexget==3.22.8', 'qbittorrent-api==2026.12.1'],
+  monitoring: ['prometheus-qbittorrent-exporter==1.7.0', 'qbittorrent-api==2026.12.1'],
   qbitManage: ['qbit-manage==4.14.0'],
 }
 const NPM_PACKAGES = ['@ctrl/qbittorrent@9.14.0', 'flood@4.16.2']

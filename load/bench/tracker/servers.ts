@@ -153,7 +153,7 @@ export function expectedPeers({ model, numwant }: Traffic): number {
 
 function echo(setup: Setup): string[] {
   const program = join(setup.folder, 'echo')
-  execFileSync('cc', ['-O3', '-march=native', '-o', program, join(import.meta.dirname, 'echo.c')])
+  execFileSync('cc', ['-std=c23', '-O3', '-march=native', '-o', program, join(import.meta.dirname, 'echo.c')])
   return [program, String(setup.port), expectedPeers(setup).toFixed()]
 }
 
