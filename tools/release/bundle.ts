@@ -10,7 +10,6 @@ import { dirname, join, relative } from 'node:path'
 import { type InputOptions, type OutputOptions, type Plugin, rolldown } from 'rolldown'
 import { EXTERNAL_PACKAGES, OUTPUT_OPTIONS, sourceLocations, withSameLines } from '../bundle.ts'
 import { type Entry, textEntry } from './archive.ts'
-import { newerMethods } from './runtimes.ts'
 import { ROOT } from './version.ts'
 
 /** Folder of the bundle, relative to the root of an installation. */
@@ -105,7 +104,6 @@ export async function buildReleaseBundle(...extraPlugins: Plugin[]): Promise<Rel
   const lazyModules = new Map<string, string>()
   const plugins = [
     ...extraPlugins,
-    newerMethods,
     withoutSources(dataPaths, lazyModules),
     sourceLocations(join(ROOT, BUNDLE_DIR)),
   ]

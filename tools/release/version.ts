@@ -11,12 +11,9 @@ export const ROOT = join(import.meta.dirname, '../..')
 /** The version of this tree. */
 export const VERSION: string = JSON.parse(readFileSync(join(ROOT, 'package.json'), 'utf8')).version
 
-/**
- * The oldest supported release of each major version of Node.js. These introduced `net.BoundSocket` and
- * `bindSync`.
- */
-export const OLDEST_NODE_VERSIONS = ['24.19.0', '26.4.0']
-export const NODE_ENGINES = '^24.19.0 || >=26.4.0'
+/** The oldest supported release of Node.js. `@types/node` describes it, so newer APIs fail to compile. */
+export const OLDEST_NODE_VERSION = '26.6.0'
+export const NODE_ENGINES = `>=${OLDEST_NODE_VERSION}`
 
 /** Returns the Git commit of this tree, or an empty string outside a repository. */
 export function readRevision(): string {

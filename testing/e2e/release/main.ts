@@ -27,7 +27,7 @@ import type { ImageConfig } from '../../../tools/release/archive.ts'
 import { buildImage } from '../../../tools/release/image.ts'
 import { buildRelease } from '../../../tools/release/main.ts'
 import { FILE_NAMES, HOST_ARCHITECTURE } from '../../../tools/release/names.ts'
-import { OLDEST_NODE_VERSIONS, ROOT, VERSION } from '../../../tools/release/version.ts'
+import { OLDEST_NODE_VERSION, ROOT, VERSION } from '../../../tools/release/version.ts'
 import { writeBaseImage } from './base-image.ts'
 import { installNpm, SYSTEM_PATH, UNPRIVILEGED_ID, WITHOUT_PRIVILEGES } from './user.ts'
 
@@ -105,15 +105,18 @@ class Installations {
   }
 }
 
-/** Installs a copy of this tree with the oldest Node.js that the README allows, and its npm. */
+/** Returns the folder that contains the oldest supported `node`. */
+async function installOldestNode(): Promise<string> {
+  return join(await unpackNpmPackage(`node-linux-${process.arch}@${OLDEST_NODE_VERSION}`), 'bin')
+}
+
+/** Installs a copy of this tree with the oldest supported Node.js. */
 async function testClone(all: Installations): Promise<void> {
   const home = mkdtempSync(join(all.folder, 'clone-'))
   const copy =
     'git ls-files -z --cached --others --exclude-standard | tar -c --null --ignore-failed-read -T -'
   await run(['sh', '-c', `${copy} | tar -x -C "$0"`, home], ROOT)
-  const node = await unpackNpmPackage(`node-linux-${process.arch}@20.20.2`)
-  const npm = await unpackNpmPackage('npm@10.8.2')
-  const PATH = [join(node, 'bin'), join(npm, '../.bin'), SYSTEM_PATH].join(':')
+  const PATH = `${await installOldestNode()}:${process.env.PATH}`
   const env = { ...process.env, PATH, npm_config_local_prefix: undefined }
   await run(['npm', 'ci', '--prefer-offline', '--no-audit'], home, env)
   assert.match(await run(['npm', 'start', '--', '--help'], home, env), /Usage: skep start/)
@@ -150,7 +153,7 @@ async function testGlobalInstall(all: Installations): Promise<string> {
   await smokeTest([...WITHOUT_PRIVILEGES, 'skep'], home, env)
   await assert.rejects(
     run([process.execPath, '--import', OLD_NODE, join(home, 'bin/skep')], home, env),
-    /exited with 70:\nskep: cannot run on Node\.js 20\.0\.0; use Node\.js 24/,
+    /exited with 70:\nskep: cannot run on Node\.js 20\.0\.0; use Node\.js 26/,
   )
   return size
 }
@@ -183,17 +186,15 @@ async function testLibrary(all: Installations): Promise<void> {
   writeFileSync(join(home, 'misuse.ts'), misuse)
   const flags = ['--noEmit', '--strict', '--module', 'nodenext', '--target', 'esnext']
   await run([join(ROOT, 'node_modules/.bin/tsc'), ...flags, ...globSync('*.ts', { cwd: home })], home, env)
-  for (const version of options.full ? OLDEST_NODE_VERSIONS : OLDEST_NODE_VERSIONS.slice(0, 1)) {
-    const node = join(await unpackNpmPackage(`node-linux-${process.arch}@${version}`), 'bin/node')
-    const cwd = mkdtempSync(join(home, `node-${version}-`))
-    await runIsolated(['examples.ts', node], cwd, env)
-    await smokeTest([node, join(home, 'node_modules/skep/skep.js')], cwd, env)
-  }
+  const node = join(await installOldestNode(), 'node')
+  const cwd = mkdtempSync(join(home, 'run-'))
+  await runIsolated(['examples.ts', node], cwd, env)
+  await smokeTest([node, join(home, 'node_modules/skep/skep.js')], cwd, env)
   for (const proto of ['skep/tracker/v1/tracker', 'skep/cluster/v1/cluster', 'buf/validate/validate'])
     await run([process.execPath, '--eval', `require.resolve('skep/proto/${proto}.proto')`], home, env)
   await assert.rejects(
     run([process.execPath, '--import', OLD_NODE, 'download.ts'], home, env),
-    /skep cannot run on Node\.js 20\.0\.0; use Node\.js 24/,
+    /skep cannot run on Node\.js 20\.0\.0; use Node\.js 26/,
   )
 }
 
@@ -264,7 +265,7 @@ const { folder, options } = await enterSuite<{ full?: true }>(
   suiteCommand(
     'release',
     'Build the release, then install and start each artifact. Needs Linux and root.',
-  ).option('--full', 'Also test npm 10, npx, the Dockerfile and each version of Node.js.'),
+  ).option('--full', 'Also test a clone, npx and the Dockerfile.'),
 )
 if (!canCreateNamespaces()) skipSuite('root', 'the release suite needs Linux namespaces')
 chmodSync(folder, 0o755)
@@ -289,7 +290,7 @@ testArtifact("the library's examples compile and run in an empty project", testL
 testArtifact('the image runs with a read-only root', testImageBuilder)
 testArtifact('the packaged charts render as their sources do', testCharts)
 if (options.full || HAS_NAME_PATTERN) {
-  test('a clone runs after npm ci with Node.js 20 and npm 10', () => testClone(all))
+  test('a clone runs after npm ci with the oldest supported Node.js', () => testClone(all))
   testArtifact('the package runs with npx', testNpx)
   testArtifact("the Dockerfile's image builds and runs", testDockerfile)
 }
