@@ -52,15 +52,6 @@ function repositoryLinks(md) {
   })
 }
 
-/** Renders `mermaid` code blocks with the component in theme/index.js. */
-function mermaidBlocks(md) {
-  const renderFence = md.renderer.rules.fence
-  md.renderer.rules.fence = (tokens, index, ...rest) =>
-    tokens[index].info === 'mermaid'
-      ? `<MermaidDiagram source="${encodeURIComponent(tokens[index].content)}" />`
-      : renderFence(tokens, index, ...rest)
-}
-
 export default defineConfig({
   title: 'Skep',
   description: 'A highly available BitTorrent tracker, replicated with Raft',
@@ -74,7 +65,7 @@ export default defineConfig({
           .replace(/[^\w -]/g, '')
           .replaceAll(' ', '-'),
     },
-    config: (md) => md.use(repositoryLinks).use(mermaidBlocks),
+    config: (md) => md.use(repositoryLinks),
   },
   themeConfig: { search: { provider: 'local' }, outline: [2, 3], sidebar: sidebar() },
 })
