@@ -7,13 +7,16 @@
 # Seen (2026-12-28): a request with proof layers gets `hash reject`. A request for block hashes (base layer 0) gets the piece
 # hashes. A request for a block that ends in padding closes the connection, so libtorrent 2.1.1 never completes the download.
 set -euo pipefail
-for program in go python3; do command -v $program >/dev/null || { echo "cannot run: $program is not installed"; exit 77; }; done
+command -v go >/dev/null || { echo "cannot run: go is not installed"; exit 77; }
+# PyPI has no build of libtorrent for a newer Python.
+for python in python3.{13,12,11} ''; do "$python" -m pip --version &>/dev/null && break; done
+[[ $python ]] || { echo "cannot run: no Python 3.11 to 3.13 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 GOBIN=$dir CGO_ENABLED=0 go install github.com/anacrolix/torrent/cmd/torrent@v1.59.1 >built 2>&1 ||
   { echo "cannot run: the module does not build: $(tail -1 built)"; exit 77; }
-python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
+$python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }
-PYTHONPATH=packages python3 -W ignore - "$dir/torrent" <<'PY'
+PYTHONPATH=packages $python -W ignore - "$dir/torrent" <<'PY'
 import contextlib, os, socket, struct, subprocess, sys, time
 import libtorrent as lt
 

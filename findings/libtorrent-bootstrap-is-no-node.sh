@@ -5,9 +5,11 @@
 # Seen (2026-12-28): it is never added, so in a network of two nodes the second one reports 0 DHT nodes. It still announces its
 # torrents to the bootstrap node, so the count does not show whether the DHT works. add_dht_node() adds the same node at once.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
+# PyPI has no build of libtorrent for a newer Python.
+for python in python3.{13,12,11} ''; do "$python" -m pip --version &>/dev/null && break; done
+[[ $python ]] || { echo "cannot run: no Python 3.11 to 3.13 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
+$python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }
 cat >look.py <<'PY'
 import sys
@@ -67,4 +69,4 @@ if not as_described:
     print("changed: the bootstrap node is now in the routing table or gets no announce, or the added node is not in the table")
 sys.exit(0 if as_described else 1)
 PY
-PYTHONPATH=packages python3 -W ignore look.py
+PYTHONPATH=packages $python -W ignore look.py

@@ -5,7 +5,9 @@
 # Seen (2026-12-28): 238 letters and ".mkv" become 238 letters and ".m", while 246 letters and ".mkv" become 240 letters and
 # ".mkv". The versions also disagree about names: 2.1.1 drops a zero-width space (U+200B), and 2.0.11 keeps it.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
+# PyPI has no build of libtorrent for a newer Python.
+for python in python3.{13,12,11} ''; do "$python" -m pip --version &>/dev/null && break; done
+[[ $python ]] || { echo "cannot run: no Python 3.11 to 3.13 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
 cat >look.py <<'PY'
 import sys
@@ -30,7 +32,7 @@ if seen != expected:
 sys.exit(seen != expected)
 PY
 for version in 2.0.11 2.1.1; do
-  python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target $version libtorrent==$version ||
+  $python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target $version libtorrent==$version ||
     { echo "cannot run: pip install failed"; exit 77; }
-  PYTHONPATH=$version python3 -W ignore look.py
+  PYTHONPATH=$version $python -W ignore look.py
 done

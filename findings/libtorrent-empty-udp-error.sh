@@ -5,11 +5,13 @@
 # "failure reason".
 # Seen (2026-11-30): the alert has an empty message. Users see that the tracker failed, but not why.
 set -euo pipefail
-command -v python3 >/dev/null && python3 -m pip --version >/dev/null 2>&1 || { echo "cannot run: no python3 with pip"; exit 77; }
+# PyPI has no build of libtorrent for a newer Python.
+for python in python3.{13,12,11} ''; do "$python" -m pip --version &>/dev/null && break; done
+[[ $python ]] || { echo "cannot run: no Python 3.11 to 3.13 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 2>pip.log ||
+$python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 2>pip.log ||
   { echo "cannot run: $(tail -1 pip.log)"; exit 77; }
-PYTHONPATH=packages python3 - <<'PY'
+PYTHONPATH=packages $python - <<'PY'
 import http.server, os, socket, struct, sys, threading, time
 import libtorrent as lt
 

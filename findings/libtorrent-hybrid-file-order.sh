@@ -7,9 +7,11 @@
 # one list and last in the other, because "." sorts before "/". Creating the torrent succeeds. Loading it fails with
 # "the v1 and v2 file metadata does not match", in libtorrent and in every client that checks the order.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
+# PyPI has no build of libtorrent for a newer Python.
+for python in python3.{13,12,11} ''; do "$python" -m pip --version &>/dev/null && break; done
+[[ $python ]] || { echo "cannot run: no Python 3.11 to 3.13 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
+$python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }
 cat >look.py <<'PY'
 import os
@@ -41,4 +43,4 @@ if not as_described:
     print("changed: hybrid torrents of such folders can be loaded now")
 sys.exit(0 if as_described else 1)
 PY
-PYTHONPATH=packages python3 look.py
+PYTHONPATH=packages $python look.py

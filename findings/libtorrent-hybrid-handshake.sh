@@ -6,9 +6,11 @@
 # two handshakes, libtorrent rejects the hash that it has just sent as "invalid info-hash". It always accepts the v2 hash.
 # With one seeder and a fast tracker, a download therefore stalls occasionally.
 set -euo pipefail
-command -v python3 >/dev/null || { echo "cannot run: python3 is not installed"; exit 77; }
+# PyPI has no build of libtorrent for a newer Python.
+for python in python3.{13,12,11} ''; do "$python" -m pip --version &>/dev/null && break; done
+[[ $python ]] || { echo "cannot run: no Python 3.11 to 3.13 with pip"; exit 77; }
 dir=$(mktemp -d); trap 'rm -rf "$dir"' EXIT; cd "$dir"
-python3 -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
+$python -m pip install --quiet --disable-pip-version-check --no-deps --only-binary :all: --target packages libtorrent==2.1.1 ||
   { echo "cannot run: pip install failed"; exit 77; }
 cat >look.py <<'PY'
 import os
@@ -74,4 +76,4 @@ if not as_described:
     print("changed: the behavior is not as described")
 sys.exit(0 if as_described else 1)
 PY
-PYTHONPATH=packages python3 look.py
+PYTHONPATH=packages $python look.py

@@ -8,7 +8,6 @@ import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
 import {
   isSeeding,
   makeTempDir,
@@ -18,7 +17,6 @@ import {
 
 const HOST = '127.0.0.1'
 const CONTENT_BYTES = 300_000
-const skip = hasProgram('python3') ? false : 'python3: not installed'
 
 /** Starts libtorrent and resolves once it has the complete torrent. */
 async function startLibtorrent(
@@ -43,9 +41,7 @@ async function startLibtorrent(
   await client.waitUntilComplete()
 }
 
-test('libtorrent finds a seeding agent through the DHT, bootstrapping from a second agent', {
-  skip,
-}, async (t) => {
+test('libtorrent finds a seeding agent through the DHT, bootstrapping from a second agent', async (t) => {
   const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), await freePort()]
   const bootstrapNode = await startTestAgent(await makeTempDir(t), { dht: 'on', dhtBootstrap: [`${HOST}:1`] })
   const seeder = await startTestAgent(here, { dht: 'on', dhtBootstrap: [bootstrapNode.peer] })
@@ -57,9 +53,7 @@ test('libtorrent finds a seeding agent through the DHT, bootstrapping from a sec
   assert.ok(readFileSync(join(there, 'content')).equals(data))
 })
 
-test('an agent finds a seeding libtorrent through the DHT, bootstrapping from libtorrent', {
-  skip,
-}, async (t) => {
+test('an agent finds a seeding libtorrent through the DHT, bootstrapping from libtorrent', async (t) => {
   const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), await freePort()]
   const data = randomBytes(CONTENT_BYTES)
   // This agent only creates the torrent. It stops before libtorrent starts seeding.
@@ -80,7 +74,7 @@ test('an agent finds a seeding libtorrent through the DHT, bootstrapping from li
   assert.ok(readFileSync(join(there, 'files/content')).equals(data))
 })
 
-test('two read-only agents meet at libtorrent 2.1.1, their only bootstrap node', { skip }, async (t) => {
+test('two read-only agents meet at libtorrent 2.1.1, their only bootstrap node', async (t) => {
   const [here, there, port] = [await makeTempDir(t), await makeTempDir(t), await freePort()]
   await Libtorrent.install()
   const listen = `${HOST}:${port}`

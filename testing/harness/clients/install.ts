@@ -2,15 +2,13 @@
 // cache. The system's Python is not modified. Installation failures are printed.
 
 import { Libtorrent } from '@skep/testing/harness/libtorrent.ts'
-import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { installPackages, LIBTORRENT_VERSION } from '@skep/testing/tools/packages.ts'
 import { detectClients } from './programs.ts'
 
 export async function installClients(print: (line: string) => void): Promise<void> {
-  if (hasProgram('python3'))
-    await Libtorrent.install().catch((error: Error) =>
-      print(`cannot install libtorrent ${LIBTORRENT_VERSION}: ${error.message}`),
-    )
+  await Libtorrent.install().catch((error: Error) =>
+    print(`cannot install libtorrent ${LIBTORRENT_VERSION}: ${error.message}`),
+  )
   installPackages(
     detectClients().missing.flatMap(({ client }) => client.debian ?? []),
     print,
