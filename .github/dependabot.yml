@@ -20,7 +20,7 @@ updates:
     ignore:
       # The types describe the oldest supported Node.js.
       - dependency-name: '@types/node'
-        update-types: ['version-update:semver-major']
+        update-types: ['version-update:semver-major', 'version-update:semver-minor']
 
   # lib/raft/core/build.sh
   - package-ecosystem: gomod

@@ -119,6 +119,7 @@ async function testClone(all: Installations): Promise<void> {
   const PATH = `${await installOldestNode()}:${process.env.PATH}`
   const env = { ...process.env, PATH, npm_config_local_prefix: undefined }
   await run(['npm', 'ci', '--prefer-offline', '--no-audit'], home, env)
+  assert.equal(await run(['npx', '--call', 'node --version'], home, env), `${process.version}\n`)
   assert.match(await run(['npm', 'start', '--', '--help'], home, env), /Usage: skep start/)
   assert.equal(await run(['npx', 'skep', '--version'], home, env), `${VERSION}\n`)
 }
@@ -168,8 +169,7 @@ async function testNpx(all: Installations): Promise<void> {
 
 /**
  * Installs the package in an empty project, checks the types of the examples, and runs them and the command
- * on the oldest supported release of each version of Node.js. Without `--full`, it uses only the
- * oldest version.
+ * on the oldest supported Node.js.
  */
 async function testLibrary(all: Installations): Promise<void> {
   const home = all.createHome('library')
