@@ -3,12 +3,12 @@
 
 import assert from 'node:assert/strict'
 import { execFileSync } from 'node:child_process'
-import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
+import { mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { after, test } from 'node:test'
 import { type Entry, writeImage, writeTar } from './archive.ts'
-import { DATA_DIR, imageConfig, USER_ID } from './image.ts'
+import { DATA_DIR, findSharedLibraries, imageConfig, USER_ID } from './image.ts'
 import { ROOT } from './version.ts'
 
 const tempDir = mkdtempSync(join(tmpdir(), 'skep-image-test-'))
@@ -70,6 +70,14 @@ test('image layers are named by their SHA-256', async () => {
   assert.equal(config.config.Labels['org.opencontainers.image.version'], '9.9.9')
   const digest = execFileSync('sha256sum', [join(tempDir, image.Layers[0])], { encoding: 'utf8' })
   assert.equal(digest.slice(0, 64), image.Layers[0].slice(0, 64))
+})
+
+test("a library from outside the loader's default folders moves to the C library's folder", (t) => {
+  const expected = findSharedLibraries(process.execPath)
+  const [path, realPath] = [...expected].find(([one]) => basename(one) === 'libm.so.6')!
+  symlinkSync(realPath, join(tempDir, basename(path)))
+  t.mock.property(process, 'env', { ...process.env, LD_LIBRARY_PATH: tempDir })
+  assert.deepEqual(findSharedLibraries(process.execPath), expected)
 })
 
 function quoted(text: string): string {

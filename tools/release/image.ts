@@ -4,7 +4,7 @@
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, realpathSync, statSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { dirname, join, resolve } from 'node:path'
 import { parseArgs } from 'node:util'
 import { applicationFiles } from './application.ts'
 import {
@@ -69,16 +69,22 @@ export function imageConfig(version: string, revision: string): ImageConfig {
   }
 }
 
-/** Returns a program's shared libraries, as a map from the path that the loader uses to the real path. */
-export function findSharedLibraries(node: string): Map<string, string> {
-  const named = execFileSync('ldd', [node], { encoding: 'utf8' }).matchAll(/(\/\S+)/g)
-  const libraries = new Set([...named].map((match) => match[1]!))
-  const libc = [...libraries].find((path) => /\/libc\.so\.6$/.test(path))
+/**
+ * Returns a program's shared libraries, as a map from the path in an image to the real path on this machine.
+ * An image has no ld.so.conf, so they go to the C library's folder, which the loader searches by default.
+ */
+export function findSharedLibraries(program: string): Map<string, string> {
+  const lines = execFileSync('ldd', [program], { encoding: 'utf8' })
+  const folder = dirname(/\/\S+\/libc\.so\.6/.exec(lines)?.[0] ?? '/lib/libc.so.6')
+  const libraries = new Map<string, string>()
+  // A line is `NAME => PATH`, or only the path for the loader.
+  for (const [, name, path] of lines.matchAll(/(?:(\S+) => )?(\/\S+)/g))
+    libraries.set(name === undefined ? path! : resolve(folder, name), path!)
   for (const name of RESOLVER_LIBRARIES) {
-    const path = join(dirname(libc ?? '/lib'), name)
-    if (existsSync(path)) libraries.add(path)
+    const path = join(folder, name)
+    if (existsSync(path)) libraries.set(path, path)
   }
-  return new Map([...libraries].sort().map((path) => [path, realpathSync(path)]))
+  return new Map([...libraries].sort().map(([path, from]) => [path, realpathSync(from)]))
 }
 
 /** Returns the base layer: Node.js, its libraries and the files in /etc that it reads. */
