@@ -11,21 +11,22 @@ import { type Replica, Replicas } from '@skep/testing/harness/cluster/replicas.t
 import { THIS_TREE, treeAt } from '@skep/testing/harness/release.ts'
 import { NO_TIMEOUT } from '@skep/testing/harness/scenarios.ts'
 import { enterSuite, skipSuite, suiteCommand } from '@skep/testing/harness/suite.ts'
-import { Load, PROTOCOLS } from './clients.ts'
+import { Load, PROTOCOLS, type Protocol } from './clients.ts'
 import { CpuLimit } from './cpu-limit.ts'
+import { type Rates, ratiosOf, verdictOf } from './verdict.ts'
 
 const CORES = 0.1
 /** Longer than the request timeout. */
 const FAULT_MS = 4000
 const MAX_RECOVERY_MS = 5000
-const MIN_RATE_RATIO = 0.9
 /** The time over which a rate is measured. */
 const WINDOW_MS = 3000
 
 type Scene = { readonly cluster: Replicas; readonly replica: Replica; readonly load: Load }
+/** Injects a fault, and resolves when it has ended. */
+type Trigger = (scene: Scene) => Promise<unknown>
 
-/** Each resolves when its fault has ended. */
-const TRIGGERS: Record<string, (scene: Scene) => Promise<unknown>> = {
+const TRIGGERS: Record<string, Trigger> = {
   'a slow disk': async ({ cluster, replica }) => {
     const fault = { own: 'OWN_FAULT_SLOW_DISK', delayMs: FAULT_MS / 2, durationMs: FAULT_MS }
     await Promise.all(
@@ -58,31 +59,66 @@ const tlsFlags = (['key', 'cert'] as const).map((part) => {
 
 for (const [name, protocol] of Object.entries(PROTOCOLS))
   test(name, NO_TIMEOUT, async (t) => {
-    const extraFlags = [...tlsFlags, '--allow-faults', '--memory=64MiB']
-    const cluster = await Replicas.startLocal(join(folder, name), 3, { tree, extraFlags })
-    t.after(() => cluster.killAll())
-    await cluster.transferLeadershipTo(cluster.all.at(-1)!)
-    const replica = cluster.all[0]!
-    await using load = new Load(protocol, { ...replica, token: cluster.token })
-    // Code that V8 has not optimized yet would make the first rate too low.
-    await sleep(WINDOW_MS)
-    using limit = new CpuLimit(replica.program.pid, CORES)
-    await sleep(4 * WINDOW_MS)
-    assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
-    for (const [trigger, inject] of Object.entries(TRIGGERS))
-      await t.test(`${name} recovers after ${trigger}`, NO_TIMEOUT, async (t) => {
-        const rateBefore = load.rateOf(performance.now() - 2 * WINDOW_MS, 2 * WINDOW_MS)
-        assert.ok(rateBefore > 0, 'no request succeeds')
-        await inject({ cluster, replica, load })
-        const endedAtMs = performance.now()
-        await sleep(MAX_RECOVERY_MS + WINDOW_MS)
-        // The first second has the responses that the fault has delayed. Single windows differ by chance.
-        const rates = [2000, 3000, 4000, MAX_RECOVERY_MS].map((ms) => load.rateOf(endedAtMs + ms, WINDOW_MS))
-        const summary = `${Math.round(rateBefore)} per second before, then ${rates.map((rate) => (rate / rateBefore).toFixed(2)).join(', ')} of that`
-        t.diagnostic(summary)
-        assert.ok(Math.max(...rates) >= MIN_RATE_RATIO * rateBefore, summary)
+    const cases = Object.entries(TRIGGERS).map(([fault, trigger]) => ({
+      fault,
+      trigger,
+      runs: [] as Rates[],
+    }))
+    const isUndecided = ({ runs }: { runs: Rates[] }): boolean => verdictOf(runs) === 'undecided'
+    for (let run = 1; cases.some(isUndecided); run++) {
+      // The earlier faults are repeated too, so that a fault finds the replica in the same state in each run.
+      const triggers = cases.slice(0, cases.findLastIndex(isUndecided) + 1).map(({ trigger }) => trigger)
+      const rates = await measureNewCluster(join(folder, `${name}-${run}`), protocol, triggers)
+      for (const [i, one] of cases.entries()) if (isUndecided(one)) one.runs.push(rates[i]!)
+    }
+    for (const { fault, runs } of cases)
+      await t.test(`${name} recovers after ${fault}`, (t) => {
+        for (const run of runs)
+          t.diagnostic(`${Math.round(run.before)} per second, then ${formatRatios([run])}`)
+        assert.equal(
+          verdictOf(runs),
+          'recovered',
+          `in ${runs.length} runs, the rate was ${formatRatios(runs)}`,
+        )
       })
   })
+
+/** Saturates a replica of a new cluster, and returns its rates around each of the triggers in turn. */
+async function measureNewCluster(
+  directory: string,
+  protocol: Protocol,
+  triggers: Trigger[],
+): Promise<Rates[]> {
+  await using cleanup = new AsyncDisposableStack()
+  const extraFlags = [...tlsFlags, '--allow-faults', '--memory=64MiB']
+  const cluster = await Replicas.startLocal(directory, 3, { tree, extraFlags })
+  cleanup.defer(() => cluster.killAll())
+  await cluster.transferLeadershipTo(cluster.all.at(-1)!)
+  const replica = cluster.all[0]!
+  await using load = new Load(protocol, { ...replica, token: cluster.token })
+  // Code that V8 has not optimized yet would make the first rate too low.
+  await sleep(WINDOW_MS)
+  using limit = new CpuLimit(replica.program.pid, CORES)
+  await sleep(4 * WINDOW_MS)
+  assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
+  const rates: Rates[] = []
+  for (const trigger of triggers) {
+    const before = load.rateOf(performance.now() - 2 * WINDOW_MS, 2 * WINDOW_MS)
+    assert.ok(before > 0, `no request succeeds before "${Object.keys(TRIGGERS)[rates.length]}"`)
+    await trigger({ cluster, replica, load })
+    const endedAtMs = performance.now()
+    await sleep(MAX_RECOVERY_MS + WINDOW_MS)
+    // The first second has the responses that the fault has delayed. Single windows differ by chance.
+    const after = [2000, 3000, 4000, MAX_RECOVERY_MS].map((ms) => load.rateOf(endedAtMs + ms, WINDOW_MS))
+    rates.push({ before, after })
+  }
+  return rates
+}
+
+function formatRatios(runs: readonly Rates[]): string {
+  const ratios = ratiosOf(runs).map((ratio) => ratio.toFixed(2))
+  return `${ratios.join(', ')} of the rate before`
+}
 
 async function pause({ program }: Replica): Promise<void> {
   program.kill('SIGSTOP')

@@ -1,0 +1,28 @@
+// Tests the verdict on a replica's recovery, and how many runs it takes.
+
+import assert from 'node:assert/strict'
+import { test } from 'node:test'
+import { type Rates, verdictOf } from './verdict.ts'
+
+/** Adds runs with these rates after a rate of 100 until there is a verdict. The last rate repeats. */
+function decide(...rates: number[]): string {
+  const runs: Rates[] = []
+  while (verdictOf(runs) === 'undecided')
+    runs.push({ before: 100, after: [0, rates[runs.length] ?? rates.at(-1)!] })
+  return `${verdictOf(runs)} after ${runs.length}`
+}
+
+test('a clear recovery needs fewer runs than a narrow one', () => {
+  assert.equal(decide(130), 'recovered after 1')
+  assert.equal(decide(101), 'recovered after 5')
+  assert.equal(decide(91), 'recovered after 7')
+})
+
+test('one lucky run does not hide a loss, and one unlucky run is no loss', () => {
+  assert.equal(decide(110, 85), 'not recovered after 7')
+  assert.equal(decide(75, 100), 'recovered after 6')
+})
+
+test('a collapse in a single run fails, although the others recover fully', () => {
+  assert.equal(decide(100, 100, 10, 100), 'not recovered after 7')
+})
