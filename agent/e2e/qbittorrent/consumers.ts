@@ -7,14 +7,7 @@ import { join } from 'node:path'
 import { startAgent } from '@skep/testing/harness/agent.ts'
 import { freePort } from '@skep/testing/harness/ports.ts'
 import { startProgram } from '@skep/testing/harness/processes.ts'
-import {
-  buildGoConsumer,
-  installNodeForFlood,
-  installNpmPackages,
-  installPython,
-  PYPI_PACKAGES,
-  runOrThrow,
-} from './install.ts'
+import { buildGoConsumer, installNpmPackages, installPython, PYPI_PACKAGES, runOrThrow } from './install.ts'
 import { type ApiServer, type Json, TIMEOUT_MS, USER_NAME } from './servers.ts'
 
 export type ConsumerContext = {
@@ -158,11 +151,11 @@ function createFloodCaller(port: number) {
 }
 
 async function runFlood({ server, home, torrentPath, hash }: ConsumerContext): Promise<void> {
-  const [node, modules, port] = [await installNodeForFlood(), await installNpmPackages(), await freePort()]
+  const [modules, port] = [await installNpmPackages(), await freePort()]
   const connection = ['--qburl', server.url, '--qbuser', USER_NAME, `--qbpass=${server.password}`]
   const flood = startProgram(
     [
-      node,
+      process.execPath,
       join(modules, 'flood/dist/index.js'),
       '--auth',
       'none',

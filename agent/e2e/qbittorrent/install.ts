@@ -12,7 +12,7 @@ export const PYPI_PACKAGES = {
   monitoring: ['prometheus-qbittorrent-exporter==1.7.0', 'qbittorrent-api==2026.12.1'],
   qbitManage: ['qbit-manage==4.14.0'],
 }
-const NPM_PACKAGES = ['@ctrl/qbittorrent@9.14.0', 'flood@4.16.2']
+const NPM_PACKAGES = ['@ctrl/qbittorrent@9.14.0', 'flood@4.20.1']
 const GO_MODULE = 'github.com/autobrr/go-qbittorrent@v1.16.0'
 
 /** Runs a command and returns its standard output. Throws with its output if it fails. */
@@ -80,11 +80,6 @@ async function installFromConda(spec: string, program: string): Promise<string> 
     ])
   })
   return join(folder, 'env/bin', program)
-}
-
-/** Returns the path of Node.js 22. Flood 4.16.2 does not start on Node.js 26. */
-export function installNodeForFlood(): Promise<string> {
-  return installFromConda('nodejs=22', 'node')
 }
 
 /** Builds the Go program in `source` with go-qbittorrent, and returns its path. */

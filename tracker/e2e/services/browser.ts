@@ -27,6 +27,7 @@ async function importMap(): Promise<string> {
     '@connectrpc/connect',
     '@connectrpc/connect/protocol',
     '@connectrpc/connect/protocol-connect',
+    '@connectrpc/connect/protocol-connect-websocket',
     '@connectrpc/connect/protocol-grpc',
     '@connectrpc/connect/protocol-grpc-web',
     '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js',

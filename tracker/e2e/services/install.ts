@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { getOrCreateCachedFolder, keyOf } from '@skep/testing/tools/cache.ts'
 
-const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.2.0']
+const PINNED_NPM_PACKAGES = ['@connectrpc/connect-web@2.4.2']
 const PINNED_PYPI_PACKAGES = ['grpcio==1.86.1', 'grpcio-status==1.86.1', 'grpcio-tools==1.86.1']
 /** Timeout for an installation, in case the registry is unreachable. */
 const INSTALL_TIMEOUT_MS = 180_000
