@@ -24,13 +24,13 @@ const WEBTORRENT_PACKAGE_JSON = {
     '@trystero-p2p/torrent': '0.26.0',
     'bittorrent-tracker': '11.2.3',
     'hls.js': '1.7.5',
-    'p2p-media-loader-hlsjs': '2.3.1',
+    'p2p-media-loader-hlsjs': '5.1.0',
     p2pt: '1.6.2',
     webtorrent: '3.0.21',
   },
   // Use versions without install scripts. node-datachannel 0.32 downloads its binary, and ip-set 3 runs pnpm
   // through npx.
-  overrides: { 'node-datachannel': '0.33.4', 'ip-set': '2.2.0' },
+  overrides: { 'node-datachannel': '0.33.7', 'ip-set': '2.2.0' },
 }
 
 /**

@@ -17,7 +17,8 @@ const IMPORTS = {
   '@trystero-p2p/core': '/@trystero-p2p/core/dist/index.mjs',
   '@trystero-p2p/torrent': '/@trystero-p2p/torrent/dist/index.mjs',
   'hls.js': '/hls.js/dist/hls.light.min.mjs',
-  'p2p-media-loader-core': '/p2p-media-loader-core/dist/p2p-media-loader-core.es.min.js',
+  'p2p-media-loader-core': '/p2p-media-loader-core/dist/p2p-media-loader-core-hls.es.min.js',
+  'p2p-media-loader-core/hls': '/p2p-media-loader-core/dist/p2p-media-loader-core-hls.es.min.js',
   'p2p-media-loader-hlsjs': '/p2p-media-loader-hlsjs/dist/p2p-media-loader-hlsjs.es.min.js',
   p2pt: '/p2pt/dist/p2pt.js',
   webtorrent: '/webtorrent/dist/webtorrent.min.js',
@@ -27,7 +28,8 @@ const PAGE_HTML = `<!doctype html><meta charset="utf-8"><title>Peer</title>
 
 /** 10 s of silence: MP3 frames of 24 ms, at 32 kbit/s and 48 kHz. */
 const SEGMENT = Buffer.alloc(417 * 96, 'fffb14c4'.padEnd(2 * 96, '0'), 'hex')
-/** Connected players keep fetching and sharing segments, about two per second. */
+/** Connected players fetch and share segments as fast as they can. Slow ones leave some for a second link. */
+const SEGMENT_DELAY_MS = 1000
 const PLAYLIST = [
   '#EXTM3U',
   '#EXT-X-TARGETDURATION:10',
@@ -40,7 +42,10 @@ export async function launchBrowser(packages: string): Promise<Browser> {
   const modules = join(packages, 'node_modules')
   const server = createServer(({ url = '' }, response) => {
     const [type, body] = contentOf(url, modules)
-    response.setHeader('content-type', type).end(body)
+    setTimeout(
+      () => response.setHeader('content-type', type).end(body),
+      body === SEGMENT ? SEGMENT_DELAY_MS : 0,
+    )
   })
   await new Promise<void>((done) => server.listen(0, '127.0.0.1', done))
   const browser = await openBrowser()

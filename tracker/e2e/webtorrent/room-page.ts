@@ -12,7 +12,9 @@ const JOIN_TIMEOUT_MS = 60_000
 
 /** Each script joins the room `lobby`, and sets `hasData` when data arrives from another page. */
 const SCRIPTS = {
+  // The video does not play, so by default it would stop loading after 30 s of the stream.
   'p2p-media-loader': `${documentedExample('p2p-media-loader-hlsjs')}
+    hls.p2pEngine.applyDynamicConfig({ core: { httpDownloadTimeWindow: 3000 } })
     hls.p2pEngine.addEventListener('onSegmentLoaded', ({ downloadSource }) => {
       if (downloadSource === 'p2p') window.hasData = true
     })`,
