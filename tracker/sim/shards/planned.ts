@@ -25,8 +25,8 @@ const BYTES_PER_PEER = 68
 const MAX_MOVED_PEERS = 100_000
 const LIMITS = { ...SMALL_LIMITS, torrents: 32_768, pages4: 8192, pagesTags: 8192 }
 const [FRAME_BYTES, DISK_MS] = [64, 2]
+const CHANNELS = ['calls', 'log', 'control']
 const CHECK_INTERVAL_MS = 20
-const SETTLING_MS = 5000
 /** Before the migration, a busy site adds passkeys for this long, at this interval. */
 const [CHANGING_MS, CHANGE_INTERVAL_MS] = [15_000, 100]
 /** The time for the last migration's steps after its data. Each may also wait for a throttled process. */
@@ -49,6 +49,16 @@ class ShardLines implements ShardNetwork {
     const regionOf = (machine: number): number => (machine % REPLICA_COUNT) + 1
     const pathBetween = (a: number, b: number) => network.pathBetween(regionOf(a), regionOf(b))
     this.lines = new Lines(scenario.clock, scenario.random.fork(), { ...network, pathBetween })
+  }
+
+  /** Opens all connections, because running replicas keep them open and no operation waits for a handshake. */
+  async connect(): Promise<void> {
+    const replicas = this.scenario.shards.flatMap((shard) => shard.replicas)
+    let pendingCount = replicas.length ** 2 * CHANNELS.length
+    for (const from of replicas)
+      for (const to of replicas)
+        for (const channel of CHANNELS) void this.transmit(from, to, 0, channel).then(() => pendingCount--)
+    await this.scenario.until(() => pendingCount === 0)
   }
 
   async transmit(from: SimReplica, to: SimReplica, byteCount: number, channel = 'calls'): Promise<void> {
@@ -124,8 +134,8 @@ function watch(scenario: Scenario, shardLines: ShardLines, leaders: readonly Sim
 /** Adds passkeys continuously. Returns true if the leader of `shard` ever lacks its configuration lease. */
 async function losesConfigLease(scenario: Scenario, shard: SimShard): Promise<boolean> {
   const { clock, first } = scenario
-  const settledAtMs = clock.now() + SETTLING_MS
-  const isLost = () => clock.now() > settledAtMs && !shard.leader!.servingState.hasConfigLease(clock.now())
+  const isLost = () => !shard.leader!.servingState.hasConfigLease(clock.now())
+  await scenario.until(() => !isLost())
   for (let ms = 0; ms < CHANGING_MS && !isLost(); ms += CHANGE_INTERVAL_MS) {
     first.commit(addPasskeyEntry(`user-${ms}`))
     await scenario.runUntil(isLost, clock.now() + CHANGE_INTERVAL_MS)
@@ -150,7 +160,9 @@ export async function runPlannedMigration(
   const movedPeers = Math.min(MAX_MOVED_PEERS, (BULK_MS * bytesPerMs) / BYTES_PER_PEER)
   for (let count = 0; count < (isRemoval ? 1 : 2) * movedPeers; count += PEERS_PER_TORRENT)
     scenario.addPeers(source, scenario.infoHashIn(source.id), PEERS_PER_TORRENT)
-  const shardLines = (scenario.network = new ShardLines(scenario, network))
+  const shardLines = new ShardLines(scenario, network)
+  await shardLines.connect()
+  scenario.network = shardLines
   const hasLostLease = await losesConfigLease(scenario, second)
 
   logLines.length = 0
