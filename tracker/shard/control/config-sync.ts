@@ -18,6 +18,8 @@ const MAX_WAIT_MS = 60_000
 /** Once one replica of a shard has a change, the others get this long to apply it. */
 const FOLLOWER_WAIT_MS = 250
 const POLL_INTERVAL_MS = 10
+/** A copy waits for its commits after this many bytes. It is not paced, so they must suit a narrow line. */
+const MAX_OVERLAPPING_BYTES = 8192
 
 /** Brings a shard up to the configuration of this replica, which is the leader of shard 0. */
 export async function copyConfigTo(node: ShardNode, shard: number): Promise<void> {
@@ -30,10 +32,18 @@ export async function copyConfigTo(node: ShardNode, shard: number): Promise<void
     await node.commit({ action: 'new epoch', epoch, ahead: config })
   node.assertLeader(term)
   if (!isConfigBehind(config, configProgressOf(host.table.store))) return
+  // Small parts overlap, because a distant shard would lose its lease if each took two round trips of its own.
+  const commits: Promise<unknown>[] = []
+  let bytesInFlight = 0
   for (const entry of configEntriesFor(host.table.store, config, tag)) {
-    await node.callLeader(shard, 'commit', null, entry)
+    commits.push(node.callLeader(shard, 'commit', null, entry))
+    bytesInFlight += entry.length
+    if (bytesInFlight < MAX_OVERLAPPING_BYTES) continue
+    await Promise.all(commits.splice(0))
     node.assertLeader(term)
+    bytesInFlight = 0
   }
+  await Promise.all(commits)
 }
 
 /** The configuration lease of a replica of another shard than shard 0. */

@@ -46,6 +46,8 @@ const MEMBER_ID = 7
 const TIMEOUT_MS = 3000
 const CALLS_PER_SCHEMA_CHECK = 101
 const TICK_MS = 250
+/** Imports and the parts of a configuration overlap, and rely on the log to keep their order. */
+const OVERLAPPING_COMMANDS = ['import', 'credentials', 'hybrids', 'networks', 'access', 'config']
 /** The sizes to which a table can grow. Each at least doubles its hash tables and rings. */
 export const GROWTH_SIZES_MIB = [2, 3, 5]
 
@@ -216,7 +218,7 @@ export class SimShard {
   learner: SimReplica
   leader: SimReplica | null = null
   entryCountAtElection = 0
-  private lastImportDelay: Promise<unknown> = Promise.resolve()
+  private lastOverlappingDelay: Promise<unknown> = Promise.resolve()
   isLost = false
   /** The first replicas are the members. After a recovery, the others must join again. */
   memberCount = 3
@@ -289,8 +291,8 @@ export class SimShard {
     let delay: Promise<unknown> =
       deployment.network?.replicate(replica, entry.length) ??
       deployment.sleep(deployment.random.between(1, isSlow ? 2000 : 10))
-    // Imports overlap, and rely on the log to keep their order.
-    if (command === 'import') delay = this.lastImportDelay = Promise.all([this.lastImportDelay, delay])
+    if (OVERLAPPING_COMMANDS.includes(command))
+      delay = this.lastOverlappingDelay = Promise.all([this.lastOverlappingDelay, delay])
     await delay
     const isLeader = (): boolean => wasLeader && this.leader === replica && this.term === term
     // The entry of a leader that has just failed may have reached a majority.

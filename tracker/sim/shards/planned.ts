@@ -132,7 +132,7 @@ function watch(scenario: Scenario, shardLines: ShardLines, leaders: readonly Sim
 }
 
 /** Adds passkeys continuously. Returns true if the leader of `shard` ever lacks its configuration lease. */
-async function losesConfigLease(scenario: Scenario, shard: SimShard): Promise<boolean> {
+export async function losesConfigLease(scenario: Scenario, shard: SimShard): Promise<boolean> {
   const { clock, first } = scenario
   const isLost = () => !shard.leader!.servingState.hasConfigLease(clock.now())
   await scenario.until(() => !isLost())

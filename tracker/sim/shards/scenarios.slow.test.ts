@@ -19,8 +19,9 @@ import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/tabl
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
 import { hasSettled } from './checkers.ts'
-import { GROWTH_SIZES_MIB, type SimShard } from './deployment.ts'
+import { GROWTH_SIZES_MIB, type ShardNetwork, type SimShard } from './deployment.ts'
 import { Scenario } from './fixtures/scenario.ts'
+import { losesConfigLease } from './planned.ts'
 
 test('a swarm that spans chunks moves with its peers, ages, downloads and publication', async () => {
   const scenario = new Scenario()
@@ -392,3 +393,21 @@ test('migrations grow although their slots hold far less than the average', asyn
   await scenario.change({ action: 'remove', shards: [1], force: false })
   assert.ok(releaseCount <= 5, `${releaseCount} migrations`)
 })
+
+test('a shard 300 ms away keeps its configuration lease while passkeys are added', async () => {
+  const scenario = new Scenario()
+  const second = await scenario.add(1)
+  scenario.network = distantNetwork(scenario, 300)
+  assert.equal(await losesConfigLease(scenario, second), false)
+})
+
+/** Returns a network without a limit on its rate, in which all replicas are equally far apart. */
+function distantNetwork(scenario: Scenario, roundTripMs: number): ShardNetwork {
+  return {
+    transmit: () => scenario.sleep(roundTripMs / 2),
+    replicate: () => scenario.sleep(roundTripMs),
+    awaitFollowers: async () => {},
+    pingMembers: () => [],
+    pause: (_replica, ms) => scenario.sleep(ms),
+  }
+}

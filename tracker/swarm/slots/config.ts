@@ -72,7 +72,7 @@ export function configReportOf(store: Store): ConfigReport {
 
 /**
  * Yields the entries that bring another shard up to this table's configuration. The table may change between
- * entries. Each entry must be committed before the next. `tag` is a random word.
+ * entries. They must be committed in order. `tag` is a random word.
  */
 export function* configEntriesFor(store: Store, other: ConfigReport, tag: number): Generator<Uint8Array> {
   const { control, credentials } = store
