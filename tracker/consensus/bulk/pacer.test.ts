@@ -5,7 +5,7 @@ import { test } from 'node:test'
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { BulkPacer } from './pacer.ts'
-import { MIN_BYTES_PER_MS } from './rate.ts'
+import { MAX_COMMIT_QUEUE_MS, MIN_BYTES_PER_MS } from './rate.ts'
 
 const BYTES_PER_MS_PER_MBIT = 125
 const PING_BYTES = 140
@@ -121,6 +121,26 @@ test('a member with a bad link that gets no data does not slow the data for anot
     const { share } = await transfer({ mbit: 100, roundTripsMs: () => [0.3, rttMs], recipientId: 0 }, 5000)
     assert.ok(share > 0.7, `share ${share} at ${rttMs} ms`)
   }
+})
+
+test('the short last piece of a migration does not make the others seem to wait in a queue', async () => {
+  const rateAfter = async (lastPieceBytes: number): Promise<number> => {
+    let nowMs = 0
+    const pacer = new BulkPacer({
+      now: () => nowMs,
+      pause: async (ms) => void (nowMs += ms),
+      pingMembers: () => [],
+    })
+    const progress = pacer.start('migration', 'shard 1', 0)
+    const send = async (bytes: number, queueMs: number): Promise<void> => {
+      // At 2 Mbit/s, the source and the target together forward 80 bytes per millisecond.
+      await pacer.admitCall(progress, bytes, async () => (nowMs += 20 + bytes / 80 + queueMs))
+    }
+    for (const bytes of [4096, lastPieceBytes]) await send(bytes, 0)
+    for (let i = 0; i < 5; i++) await send(4096, MAX_COMMIT_QUEUE_MS - 30)
+    return pacer.bytesPerMsTo()
+  }
+  assert.equal(await rateAfter(100), await rateAfter(4096))
 })
 
 test('a migration that waits for its target does not slow the data for a member', async () => {

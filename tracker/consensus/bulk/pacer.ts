@@ -3,7 +3,14 @@
 // Meanwhile, the pacer pings the other members, because their probes are too rare to show a queue in time.
 
 import { transferProgress } from './progress.ts'
-import { MAX_COMMIT_QUEUE_MS, Path, PIECE_MS, pieceBytesAt, updateSharedRate } from './rate.ts'
+import {
+  MAX_COMMIT_QUEUE_MS,
+  MIN_PIECE_BYTES,
+  Path,
+  PIECE_MS,
+  pieceBytesAt,
+  updateSharedRate,
+} from './rate.ts'
 
 /** A sender that is this late, as after a timer, may catch up. */
 const MAX_LATENESS_MS = 5
@@ -99,8 +106,11 @@ export class BulkPacer {
     const hasWaited = await this.admit(byteCount)
     const sentAtMs = now()
     progress.bytes += byteCount
-    path.addPing({ sentAtMs, testedRate: hasWaited ? this.bytesPerMsTo() : 0 })
-    void call().then(() => path.addResponse(sentAtMs, now()))
+    const bytesPerMs = this.bytesPerMsTo()
+    path.addPing({ sentAtMs, testedRate: hasWaited ? bytesPerMs : 0 })
+    // A short piece crosses a narrow line sooner, so beside it, each full one would seem to wait in a queue.
+    const savedMs = Math.max(0, MIN_PIECE_BYTES - byteCount) / bytesPerMs
+    void call().then(() => path.addResponse(sentAtMs, now() + savedMs))
   }
 
   status() {

@@ -9,7 +9,7 @@
 export const MIN_BYTES_PER_MS = 32
 /** A piece holds the data of this much time. No round trip counts as shorter. */
 export const PIECE_MS = 20
-const MIN_PIECE_BYTES = 4096
+export const MIN_PIECE_BYTES = 4096
 /** Any line carries this much without a noticeable queue. */
 const INITIAL_WINDOW_BYTES = 8192
 /** A longer queue shrinks the window. This is far below the limit of a good link. */
