@@ -5,7 +5,7 @@
 import { configProgressOf, configReportOf } from '../../swarm/slots/config.ts'
 import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
-import { capacityOf, measureSlots } from '../../swarm/slots/slot-data.ts'
+import { capacityOf } from '../../swarm/slots/slot-data.ts'
 import type { Gossip, ReplicaReport, ResultOf, ShardCall, ShardMethod, ShardResponse } from './calls.ts'
 import { ConfigLease, copyConfigTo } from './config-sync.ts'
 import { Coordinator } from './coordinator.ts'
@@ -14,6 +14,7 @@ import { LoadMeter } from './load.ts'
 import {
   handOverAccounting,
   isReadyToImport,
+  measureOwnSlots,
   nextOwnMove,
   purge,
   SlotMover,
@@ -130,11 +131,8 @@ export class ShardController {
       }
       case 'newest config':
         return configProgressOf(host.table.store)
-      case 'measure': {
-        const slots: number[][] = []
-        for (const _ of measureSlots(host.table.store, routes, slots)) await host.pause(0)
-        return { slots, capacity: capacityOf(host.table.store) }
-      }
+      case 'measure':
+        return { slots: await measureOwnSlots(node), capacity: capacityOf(host.table.store) }
       case 'copy hybrids':
         await copyHybrids(node, call.body)
         return null
@@ -201,7 +199,7 @@ export class ShardController {
         else if (!isReadyToImport(node, await node.gossipWith(target)))
           await host.pause(READINESS_INTERVAL_MS)
         else {
-          mover ??= new SlotMover(node, target, () => this.loadMeter.currentRate)
+          mover ??= new SlotMover(node, target, () => this.loadMeter.currentRate, await measureOwnSlots(node))
           if (!(await mover.move().catch((error) => this.abortMigration(error)))) return
         }
       }

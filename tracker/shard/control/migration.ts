@@ -6,9 +6,9 @@ import { isSameAttempt } from '../../swarm/slots/applier.ts'
 import { NO_PAYLOAD, shardEntry } from '../../swarm/slots/commands.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
 import { HAND_OVER_DONE, readHandOverChunk } from '../../swarm/slots/hand-over.ts'
-import { CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
+import { ALL_SLOTS, CONFIG_SHARD } from '../../swarm/slots/ring/ring.ts'
 import { findShard, type Migration, type SlotMove } from '../../swarm/slots/ring/topology.ts'
-import { exportSlots, type SlotChunk } from '../../swarm/slots/slot-data.ts'
+import { exportSlots, measureSlots, type SlotChunk, type TableUsage } from '../../swarm/slots/slot-data.ts'
 import { MAX_CHUNK_WORDS } from '../../swarm/snapshot/restore-chunks.ts'
 import type { Gossip } from './calls.ts'
 import type { ShardNode } from './node.ts'
@@ -26,7 +26,7 @@ const MAX_WAIT_MS = 3400
  */
 const IMPORTS_BESIDES_COPY = 5
 /** A migration gets the data for this share of the time in which it must be copied, up to the maximum. */
-const [PLANNED_SHARE, MAX_PLANNED_COPY_MS] = [0.8, 1800]
+const [PLANNED_SHARE, MAX_PLANNED_COPY_MS] = [0.83, 1800]
 /** The line's rate is unknown at first, so migrations begin small and grow. */
 const [MIN_MIGRATION_BYTES, MAX_GROWTH_FACTOR] = [32_768, 4]
 /** About the size of an exported torrent, peer, session or run. */
@@ -61,17 +61,27 @@ export async function purge(node: ShardNode): Promise<void> {
   while (node.routes.state().purgeCursor !== null) await node.commit({ action: 'purge' })
 }
 
+/** Returns the numbers of torrents and peers in each slot of this shard's table. */
+export async function measureOwnSlots({ host, routes }: ShardNode): Promise<number[][]> {
+  const slots: number[][] = []
+  for (const _ of measureSlots(host.table.store, routes, slots)) await host.pause(0)
+  return slots
+}
+
 /** Moves slots to one target, in migrations whose size follows the rate of the line. */
 export class SlotMover {
   private readonly node: ShardNode
   private readonly target: number
   private readonly requestRate: () => number
   private readonly progress: BulkProgress
+  /** The relative size of each slot when the move began. An empty slot has 1, because it may have filled. */
+  private readonly weights: readonly number[]
   private migrationBytes = MIN_MIGRATION_BYTES
   /** The time of the fastest import, from its call to the response. */
   private importMs = Infinity
 
-  constructor(node: ShardNode, target: number, requestRate: () => number) {
+  constructor(node: ShardNode, target: number, requestRate: () => number, slots: readonly TableUsage[]) {
+    this.weights = slots.map((counts) => counts.reduce((sum, count) => sum + count, 1))
     this.node = node
     this.target = target
     this.requestRate = requestRate
@@ -95,7 +105,7 @@ export class SlotMover {
       const isCopied = await this.copy(migration, isSmallest ? Infinity : frozenAtMs + this.maxCopyMs)
       const plannedMs = Math.min(MAX_PLANNED_COPY_MS, PLANNED_SHARE * this.maxCopyMs)
       const growth = Math.min(MAX_GROWTH_FACTOR, plannedMs / (host.nowMs() - frozenAtMs))
-      // Slots can be far from the average, so the next size follows their number and not the copied bytes.
+      // The estimate can be far off, so the next size follows it and not the copied bytes.
       this.migrationBytes = estimatedBytes * (isCopied ? growth : 1 / MAX_GROWTH_FACTOR)
       node.assertLeader(migration.term)
       const planned = new Set(routes.topology()!.plan.find(({ to }) => to === target)?.slots)
@@ -133,19 +143,21 @@ export class SlotMover {
     const remaining = move?.to === this.target ? move.slots.filter((slot) => routes.serves(slot)) : []
     if (remaining.length === 0) return null
     const { peerCount, torrentCount, sessions, runs } = host.table.store
-    const slotCount = routes.owners().filter((owner) => owner === routes.localShard).length
-    const recordCount = peerCount + torrentCount + sessions.state.highWater + runs.state.highWater
-    const bytesPerSlot = (BYTES_PER_RECORD * recordCount) / slotCount
-    progress.totalBytes = progress.bytes + Math.round(bytesPerSlot * remaining.length)
-    const slotsOf = (bytes: number): number => Math.ceil(Math.max(MIN_MIGRATION_BYTES, bytes) / bytesPerSlot)
+    const owned = ALL_SLOTS.filter((slot) => routes.ownerOf(slot) === routes.localShard)
+    const tableBytes =
+      BYTES_PER_RECORD * (peerCount + torrentCount + sessions.state.highWater + runs.state.highWater)
+    const bytesPerWeight = tableBytes / this.weightOf(owned)
+    progress.totalBytes = progress.bytes + Math.round(bytesPerWeight * this.weightOf(remaining))
+    const slotsOf = (bytes: number): number =>
+      this.countClosestTo(Math.max(MIN_MIGRATION_BYTES, bytes) / bytesPerWeight, remaining)
     const maxCount = Math.min(
       MAX_SLOTS_PER_MIGRATION.idle,
-      Math.ceil((MAX_PEERS_PER_MIGRATION * slotCount) / peerCount),
+      Math.ceil((MAX_PEERS_PER_MIGRATION * owned.length) / peerCount),
     )
     // A narrow line already keeps the work small.
     const isBusy =
       this.requestRate() > BUSY_REQUEST_RATE &&
-      slotsOf(MAX_PLANNED_COPY_MS * host.bulkPacer.bytesPerMsTo()) >= maxCount
+      MAX_PLANNED_COPY_MS * host.bulkPacer.bytesPerMsTo() >= (maxCount * tableBytes) / owned.length
     const count = Math.min(
       maxCount,
       slotsOf(this.migrationBytes),
@@ -173,8 +185,22 @@ export class SlotMover {
       migration: outgoing,
       isBusy,
       isSmallest: length <= slotsOf(0),
-      estimatedBytes: length * bytesPerSlot,
+      estimatedBytes: bytesPerWeight * this.weightOf(outgoing.slots),
     }
+  }
+
+  private weightOf(slots: readonly number[]): number {
+    return slots.reduce((sum, slot) => sum + this.weights[slot]!, 0)
+  }
+
+  /** Returns the number of the first slots that together come closest to a weight. It is at least 1. */
+  private countClosestTo(weight: number, slots: readonly number[]): number {
+    let sum = 0
+    for (const [count, slot] of slots.entries()) {
+      if (count > 0 && sum + this.weights[slot]! / 2 > weight) return count
+      sum += this.weights[slot]!
+    }
+    return slots.length
   }
 
   /** Resolves with true once the target has committed the frozen slots' data, or false at the deadline. */

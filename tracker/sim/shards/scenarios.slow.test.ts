@@ -352,15 +352,17 @@ test('a migration whose target is not ready does not slow the other transfers', 
   assert.equal(restart.mock.callCount(), 0)
 })
 
-test('a swarm that takes too long to copy on a narrow line moves in the end', async () => {
+/** Removes a shard with one large swarm over a narrow line, and returns the number of aborted migrations. */
+async function countAbortsWithLargeSwarm(when: 'before the move' | 'during the move'): Promise<number> {
   const scenario = new Scenario()
   scenario.first.grow(GROWTH_SIZES_MIB.at(-1)!)
   const second = await scenario.add(1)
   const { clock, routes } = scenario
   const infoHashes = Array.from({ length: 600 }, () => scenario.infoHashIn(1))
   infoHashes.sort((a, b) => routes.slotOf(a, 0) - routes.slotOf(b, 0))
-  for (const [i, infoHash] of infoHashes.entries()) scenario.addPeers(second, infoHash, i === 300 ? 2400 : 4)
-  const { peerCount } = second.learner.store
+  for (const infoHash of infoHashes) scenario.addPeers(second, infoHash, 4)
+  const growSwarm = () => scenario.addPeers(second, infoHashes[300]!, 2400)
+  if (when === 'before the move') growSwarm()
   const bytesPerMs = 40
   let idleAtMs = 0
   scenario.network = {
@@ -377,9 +379,21 @@ test('a swarm that takes too long to copy on a narrow line moves in the end', as
   let abortCount = 0
   scenario.onStep = (step) => void (abortCount += Number(step === 'after abort'))
   await scenario.request({ action: 'remove', shards: [1], force: false })
+  await scenario.until(() => second.learner.routes.state().outgoing !== null)
+  if (when === 'during the move') growSwarm()
+  const { peerCount } = second.learner.store
   await scenario.until(() => abortCount > 10 || hasSettled(scenario))
-  assert.ok(abortCount > 0 && abortCount <= 10, `${abortCount} aborts`)
   assert.equal(scenario.first.learner.store.peerCount, peerCount)
+  return abortCount
+}
+
+test('a swarm that becomes too large to copy in time on a narrow line moves in the end', async () => {
+  const abortCount = await countAbortsWithLargeSwarm('during the move')
+  assert.ok(abortCount > 0 && abortCount <= 10, `${abortCount} aborts`)
+})
+
+test('a large swarm does not make the slots beside it wait for a migration that is aborted', async () => {
+  assert.equal(await countAbortsWithLargeSwarm('before the move'), 0)
 })
 
 test('migrations grow although their slots hold far less than the average', async () => {
