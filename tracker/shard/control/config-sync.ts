@@ -32,7 +32,7 @@ export async function copyConfigTo(node: ShardNode, shard: number): Promise<void
     await node.commit({ action: 'new epoch', epoch, ahead: config })
   node.assertLeader(term)
   if (!isConfigBehind(config, configProgressOf(host.table.store))) return
-  // Small parts overlap, because a distant shard would lose its lease if each took two round trips of its own.
+  // Small parts overlap, because a distant shard would lose its lease if each took two more round trips.
   const commits: Promise<unknown>[] = []
   let bytesInFlight = 0
   for (const entry of configEntriesFor(host.table.store, config, tag)) {

@@ -51,7 +51,7 @@ class ShardLines implements ShardNetwork {
     this.lines = new Lines(scenario.clock, scenario.random.fork(), { ...network, pathBetween })
   }
 
-  /** Opens all connections, because running replicas keep them open and no operation waits for a handshake. */
+  /** Opens all connections, because running replicas keep them open. */
   async connect(): Promise<void> {
     const replicas = this.scenario.shards.flatMap((shard) => shard.replicas)
     let pendingCount = replicas.length ** 2 * CHANNELS.length
