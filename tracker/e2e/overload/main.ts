@@ -66,9 +66,9 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
     }))
     const isUndecided = ({ runs }: { runs: Rates[] }): boolean => verdictOf(runs) === 'undecided'
     for (let run = 1; cases.some(isUndecided); run++) {
-      // The earlier faults are repeated too, so that a fault finds the replica in the same state in each run.
+      // The earlier faults are repeated too, so that no fault finds the replica fresher than in the first run.
       const triggers = cases.slice(0, cases.findLastIndex(isUndecided) + 1).map(({ trigger }) => trigger)
-      const rates = await measureNewCluster(join(folder, `${name}-${run}`), protocol, triggers)
+      const rates = await measureNewCluster(join(folder, `${name}-${run}`), protocol, triggers, run)
       for (const [i, one] of cases.entries()) if (isUndecided(one)) one.runs.push(rates[i]!)
     }
     for (const { fault, runs } of cases)
@@ -88,6 +88,7 @@ async function measureNewCluster(
   directory: string,
   protocol: Protocol,
   triggers: Trigger[],
+  run: number,
 ): Promise<Rates[]> {
   await using cleanup = new AsyncDisposableStack()
   const extraFlags = [...tlsFlags, '--allow-faults', '--memory=64MiB']
@@ -99,7 +100,8 @@ async function measureNewCluster(
   // Code that V8 has not optimized yet would make the first rate too low.
   await sleep(WINDOW_MS)
   using limit = new CpuLimit(replica.program.pid, CORES)
-  await sleep(4 * WINDOW_MS)
+  // V8 compiles more code at certain numbers of requests, so each run begins its faults at another time.
+  await sleep((3 + run) * WINDOW_MS)
   assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
   const rates: Rates[] = []
   for (const trigger of triggers) {
