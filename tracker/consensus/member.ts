@@ -145,6 +145,7 @@ export class Member<T> {
       term: () => this.term,
       isServed: () => this.ignoredVoters.isServed,
       snapshotSenderId: () => options.snapshotTransport?.currentSenderId() ?? 0,
+      isSnapshotBroken: (id) => options.snapshotTransport?.isStreamBroken?.(id) ?? false,
       sendProbe: (to, channel, body) => options.transport.sendProbe(to, channel, body),
       onChange: (kind, id, detail) => {
         this.events.add(this.nowMs, kind, this.term, id, detail)

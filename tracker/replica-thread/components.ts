@@ -198,6 +198,7 @@ function createRaftMember(base: StateComponents) {
         sendSnapshot: (to, m) => snapshotTransfers?.sender.queueSnapshotTransfer(to, m),
         deferAppend: (to, m) => snapshotTransfers?.sender.deferAppend(to, m) ?? false,
         currentSenderId: () => snapshotTransfers?.receiver.currentSenderId() ?? 0,
+        isStreamBroken: (id) => snapshotTransfers?.sender.isStreamBroken(id) ?? false,
         endBackoff: (id) => snapshotTransfers?.sender.endBackoff(id),
       },
       snapshotLogBytes: options.snapshotLogBytes,

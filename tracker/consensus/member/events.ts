@@ -53,6 +53,7 @@ const MAX_EVENTS_BY_KIND: Partial<Record<EventKind, number>> = {
   'link bad': 100,
   'link good': 100,
   'transfer delayed': 100,
+  'snapshot sent': 100,
 }
 
 export class EventLog {

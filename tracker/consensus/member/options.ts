@@ -34,6 +34,8 @@ export interface SnapshotTransport {
   deferAppend?(to: number, message: Uint8Array): boolean
   /** Returns the member whose snapshot is arriving here, or 0. */
   currentSenderId(): number
+  /** Returns true if the snapshot for member `id` waits for a retry, because its stream has broken. */
+  isStreamBroken?(id: number): boolean
   /** Retries a failed transfer to member `id` now, because the link to it has been repaired. */
   endBackoff(id: number): void
 }

@@ -155,6 +155,10 @@ export class TransferSender {
     this.sendSchedule.endBackoff(to)
   }
 
+  isStreamBroken(to: number): boolean {
+    return this.sendSchedule.isStreamBroken(to)
+  }
+
   status(nowMs: number): TransferStatus[] {
     return this.sendSchedule.status(nowMs)
   }

@@ -207,17 +207,18 @@ for (const stop of [0, 1, 2, 3, 4, 5, 6])
     }
   })
 
-test('six attempts without progress, with growing backoff, are reported to Raft as a failure', async () => {
+test('a broken stream is retried at a steady interval, and reported to Raft after six attempts', async () => {
   const w = await fixtureWithQueuedSnapshot(makeDistinctChunks(3, 400))
   w.pendingFaults.push(...Array.from({ length: 6 }, (): PartFault => 'break'))
   const began: number[] = []
   for (let i = 0; i < 6; i++) {
     began.push(w.nowMs)
     await runTransfer(w, 1)
+    assert.equal(w.sender.isStreamBroken(2), i < 5)
     w.nowMs = Math.max(w.nowMs, w.sender.nextDueMs())
   }
   assert.deepEqual(w.resultsReportedToRaft, [false])
-  for (let i = 2; i < 6; i++) assert.ok(began[i]! - began[i - 1]! > began[i - 1]! - began[i - 2]!)
+  for (let i = 2; i < 6; i++) assert.equal(began[i]! - began[i - 1]!, began[1]! - began[0]!)
   // The backoff still applies if Raft immediately requests another snapshot transfer.
   w.sender.queueSnapshotTransfer(2, encodeMsgSnap(w.senderLog.snapshot!, 1))
   assert.ok(w.sender.nextDueMs() > began[5]!)
@@ -275,6 +276,20 @@ test('a full disk at the receiver is reported and leaves no partial file', async
   assert.match(w.sender.status(w.nowMs)[0]!.lastError, /ENOSPC/)
   await runTransfer(w)
   await assertSnapshotInstalled(w)
+})
+
+test('the backoff grows while the receiver rejects the snapshot, which is no fault of the link', async () => {
+  const disk = memoryDisk()
+  const w = newTransferFixture(await memoryLog(), await openLog(disk))
+  const message = encodeMsgSnap(await writeSnapshotToLog(w.senderLog, 9, makeDistinctChunks(3, 400)), 1)
+  disk.injectedWriteFault = 'full'
+  w.sender.queueSnapshotTransfer(2, message)
+  for (const backoffMs of [500, 1000, 2000]) {
+    await runTransfer(w)
+    w.sender.queueSnapshotTransfer(2, message)
+    assert.equal(w.sender.nextDueMs() - w.nowMs, backoffMs)
+    assert.equal(w.sender.isStreamBroken(2), false)
+  }
 })
 
 test('a repeated transfer error is logged once, and again only after a transfer has succeeded', async () => {

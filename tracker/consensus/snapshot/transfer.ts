@@ -27,7 +27,7 @@ export const SNAPSHOT_PART_BYTES = 256 * 1024
 const PART_HEADER_BYTES = 8
 /** Maximum number of concurrent outgoing transfers. */
 const MAX_CONCURRENT_SENDS = 2
-/** The delays before a failed snapshot transfer is retried. */
+/** The delays before a failed snapshot transfer is retried. They grow only while the failures are final. */
 const RETRY_BACKOFF = { initialMs: 500, maxMs: 15_000 }
 /** Number of consecutive attempts without progress after which a failure is reported to Raft. */
 const MAX_ATTEMPTS_WITHOUT_PROGRESS = 6
@@ -218,6 +218,12 @@ export class SendSchedule {
     return this.transferByMemberId.get(s.to) === s
   }
 
+  /** Returns true if the transfer to a member waits for a retry, because its stream has broken. */
+  isStreamBroken(to: number): boolean {
+    const transfer = this.transferByMemberId.get(to)
+    return transfer?.state === 'waiting' && transfer.failedAttemptCount > 0
+  }
+
   /** Returns the transfers to start now and marks them as running. */
   startDueTransfers(nowMs: number): OutgoingSnapshot[] {
     let moving = 0
@@ -262,9 +268,8 @@ export class SendSchedule {
    * gone.
    */
   recordFailure(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
-    const old = this.backoffByMemberId.get(s.to)
-    // Progress resets the backoff, because an unreliable connection can still complete the transfer.
-    const failures = s.bytesInCurrentAttempt > 0 && !final ? 1 : (old?.failures ?? 0) + 1
+    // The member serves nobody until it has the snapshot, and the transport has its own backoff for dialing.
+    const failures = final ? (this.backoffByMemberId.get(s.to)?.failures ?? 0) + 1 : 1
     const untilMs = nowMs + backoffMs(RETRY_BACKOFF, failures - 1)
     this.backoffByMemberId.set(s.to, { failures, untilMs, lastError: error })
     if (!this.isTransferStillActive(s)) return false

@@ -2,9 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { MSG_APP } from '@skep/raft/message.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { APPENDS_CHANNEL } from '../../consensus/transport/frames/types.ts'
 import { startCluster } from '../fixtures/cluster.ts'
+import { STREAM_TRACE_TYPE } from '../transport.ts'
 import { runUntil } from './run.ts'
 import { type FaultKind, SequenceScenario } from './sequences.ts'
 
@@ -61,6 +63,27 @@ testSequence(
   "the majority serves when the leader's appends are stuck, but its heartbeats arrive",
   async (scenario) => moveFaultToLeader(scenario, (faults) => faults.stuckConnection(APPENDS_CHANNEL, 'to')),
 )
+
+test("a follower is served when the leader's snapshot keeps breaking, although probes arrive", async (t) => {
+  const cluster = await startCluster(3, 3, { snapshotLogBytes: 1024 })
+  t.after(() => cluster.destroyRaftGroups())
+  const scenario = new SequenceScenario(cluster, new Random(1), (done) => runUntil(cluster, done))
+  await scenario.begin()
+  const { leader } = scenario
+  const follower = leader === 1 ? 2 : 1
+  const { clock, connections, trace } = cluster
+  const appendsResumeAtMs = clock.now() + 1000
+  scenario.startFault(leader, () => ({
+    description: `cannot send a snapshot to m${follower}`,
+    start: () =>
+      connections.addLinkFault([[leader, follower]], {
+        loses: (type) => type === STREAM_TRACE_TYPE || (type === MSG_APP && clock.now() < appendsResumeAtMs),
+      }),
+  }))
+  await scenario.runUntilServed()
+  assert.equal(cluster.checkers.firstViolation, null)
+  assert.ok(trace.eventCountsByKind.has('installed'))
+})
 
 test('the highest ID leads again after one clean restart, but waits after the second', async (t) => {
   const cluster = await startCluster(3, 1, { preferHighest: true, meanClientPauseMs: 500 })

@@ -35,6 +35,7 @@ function startPair(
         term: () => 1,
         isServed: () => true,
         snapshotSenderId: () => (from === 2 && state.isSnapshotMoving ? 1 : 0),
+        isSnapshotBroken: () => false,
         sendProbe: (_to, channel, body) => {
           const delayMs = network(from, channel, body)
           if (delayMs < Infinity) inFlight.push({ atMs: nowMs + delayMs, from, body })

@@ -33,6 +33,8 @@ export type LinkMonitorOptions = {
   readonly isServed: () => boolean
   /** Returns the member whose snapshot is arriving here, or 0. */
   readonly snapshotSenderId: () => number
+  /** Returns true if this member's snapshot for member `id` waits for a retry after a broken stream. */
+  readonly isSnapshotBroken: (id: number) => boolean
   readonly sendProbe: (to: number, channel: Channel, body: Uint8Array) => void
   /** Called when a link has become bad or its cause has changed, and when it is good again. */
   readonly onChange: (kind: 'link bad' | 'link good', id: number, detail: string) => void
@@ -55,15 +57,19 @@ export class LinkMonitor {
 
   /** Judges each link, and sends the probes that are due. Call it at `nextProbeAtMs`, and in between. */
   update(nowMs: number, isDiskUnfit: boolean): void {
-    const { keepaliveMs, otherMemberIds, snapshotSenderId } = this.options
+    const { keepaliveMs, otherMemberIds, snapshotSenderId, isSnapshotBroken } = this.options
     const ids = otherMemberIds()
     this.isDiskUnfit = isDiskUnfit
     const areRequestsDelayed = this.someVoterLink(nowMs, (link) => link.delaysRequests)
     for (const id of this.records.keys()) if (!ids.includes(id)) this.records.delete(id)
     for (const id of ids) {
       const record = this.records.getOrInsertComputed(id, () => new LinkRecord(id, keepaliveMs, nowMs))
-      const isSnapshotMoving = snapshotSenderId() === id || this.isReceivingSnapshot(id, nowMs)
-      record.update(nowMs, { isOwnDiskUnfit: isDiskUnfit, isSnapshotMoving, areRequestsDelayed })
+      record.update(nowMs, {
+        isOwnDiskUnfit: isDiskUnfit,
+        isSnapshotMoving: snapshotSenderId() === id || this.isReceivingSnapshot(id, nowMs),
+        isSnapshotBroken: isSnapshotBroken(id),
+        areRequestsDelayed,
+      })
       this.reportChange(record.measure(nowMs))
     }
     if (nowMs < this.nextProbeAtMs) return

@@ -61,6 +61,11 @@ type Surroundings = {
   /** True if the probes on the bulk channel wait behind a snapshot, and therefore do not count. */
   readonly isSnapshotMoving: boolean
   /**
+   * True if the stream of the snapshot that the other end needs has broken. Probes can be on time on a
+   * connection that never lasts long enough for a snapshot.
+   */
+  readonly isSnapshotBroken: boolean
+  /**
    * True if any link between voters delays requests. A leader may then be losing large packets, and on its
    * link to a follower without clients, only the bulk probes show that.
    */
@@ -129,15 +134,17 @@ export class LinkRecord {
   }
 
   /** Judges the link. Call it several times per second. */
-  update(nowMs: number, { isOwnDiskUnfit, isSnapshotMoving, areRequestsDelayed }: Surroundings): void {
+  update(nowMs: number, surroundings: Surroundings): void {
+    const { isOwnDiskUnfit, isSnapshotMoving, isSnapshotBroken, areRequestsDelayed } = surroundings
     const judged = CHANNELS.filter((channel) => channel !== BULK_CHANNEL || !isSnapshotMoving)
     const late = judged.filter((channel) => this.isLate(channel, nowMs))
     const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
-    const cause = this.networkCause(late, judged.length, nowMs) || (isDiskUnfit ? 'disk' : '')
+    const obstacle = isDiskUnfit ? 'disk' : isSnapshotBroken ? 'intermittent' : ''
+    const cause = this.networkCause(late, judged.length, nowMs) || obstacle
     this.nameCause(cause, nowMs)
-    if (isDiskUnfit || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
+    if (obstacle || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
     else this.usableAtMs = nowMs
-    this.delaysRequests = isDiskUnfit || late.some((channel) => channel !== BULK_CHANNEL)
+    this.delaysRequests = obstacle !== '' || late.some((channel) => channel !== BULK_CHANNEL)
     if (this.isConnecting && nowMs < this.startedAtMs + STUCK_AFTER * this.unitMs) this.lateAtMs = nowMs
     else if (cause !== '') {
       const spell = this.recordLateness(nowMs, false)

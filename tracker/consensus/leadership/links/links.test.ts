@@ -44,6 +44,9 @@ class Members {
       isServed: () => true,
       snapshotSenderId: () =>
         this.faults.some(({ command, args }) => command === 'snapshot' && args[0] === `${id}`) ? 1 : 0,
+      isSnapshotBroken: (to) =>
+        id === 1 &&
+        this.faults.some(({ command, args }) => command === 'broken-snapshot' && args[0] === `${to}`),
       sendProbe: (to, channel, body) => this.send(id, to, channel, body),
       onChange: () => {},
     })
