@@ -82,6 +82,8 @@ export class LinkMonitor {
     const record = this.records.get(from)
     const probe = record && decodeProbe(body)
     if (!probe) return
+    // A new learner knows no members until it has its snapshot, so only now do its probes begin to connect.
+    if (record.isUnheard && !this.options.voterIds().includes(from)) record.startConnecting(nowMs)
     // An immediate echo lets the other end see a repair up to one interval sooner.
     if (record.receive(probe, nowMs)) this.sendProbes([probe.channel as Channel], nowMs, [record])
     const handover = probe.report?.handover

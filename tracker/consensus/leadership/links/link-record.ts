@@ -174,13 +174,18 @@ export class LinkRecord {
     this.startConnecting(nowMs)
   }
 
-  /** Forgets the probes of an earlier process, whose silence says nothing about the link to the new one. */
-  private startConnecting(nowMs: number): void {
+  /** Forgets the probes and the silence so far, which say nothing about the link from now on. */
+  startConnecting(nowMs: number): void {
     this.channels = CHANNELS.map(newChannelRecord)
     this.lastReport = null
     this.spell = null
     this.startedAtMs = nowMs
     this.hasRelapsed = false
+  }
+
+  /** True until the first probe of the other end's process arrives. */
+  get isUnheard(): boolean {
+    return this.channels.every(({ received }) => received === null)
   }
 
   /** True until a probe has made the round trip on each channel. */
