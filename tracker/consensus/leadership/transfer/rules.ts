@@ -6,7 +6,7 @@
 
 import { type Connectivity, priorityOf, reachesMajority } from '../links/connectivity.ts'
 import type { LinkQuality } from '../links/link-monitor.ts'
-import { isSameFault } from '../links/link-record.ts'
+import { isSameFault, SETTLED_AFTER } from '../links/link-record.ts'
 
 /** A link with heavy packet loss is sometimes good, but hardly ever for this long. */
 const CONFIRMATION_MS = 4000
@@ -150,7 +150,7 @@ function repairOf(view: LeaderView, targetId: number, followerId: number): Requi
   // A bad link without a cause is on time, and only has to prove itself.
   if (leaderLink.state !== 'bad' || leaderLink.cause === '' || targetLink.state !== 'good') return null
   const [faultAgeMs = Infinity] = targetLink.faultAgesMs
-  const waitMs = stepOf(REPAIR_WAITS_MS, setbacksOf(leaderLink, targetLink, attemptsFor(view, followerId)))
+  const waitMs = stepOf(REPAIR_WAITS_MS, setbacksOf(view, followerId, targetLink))
   // One late probe does not start a long wait again.
   const workingMs = targetLink.goodMs < CONFIRMATION_MS ? targetLink.goodMs : faultAgeMs
   const requiredMs = leaderLink.usability === 'good' ? waitMs : Math.min(waitMs, MAX_URGENT_WAIT_MS)
@@ -158,12 +158,15 @@ function repairOf(view: LeaderView, targetId: number, followerId: number): Requi
 }
 
 /** Returns how many signs there are that a transfer would not serve the follower for long. */
-function setbacksOf({ badMs }: LinkQuality, { faultAgesMs }: LinkQuality, attempts: number): number {
-  const [faultAgeMs] = faultAgesMs
-  if (faultAgeMs === undefined) return attempts
-  // Both links have failed together, so the follower is at fault. After packet loss, TCP's back-off makes
-  // one link recover seconds later than another.
-  if (faultAgeMs < badMs) return attempts + 1
+function setbacksOf(view: LeaderView, followerId: number, targetLink: LinkQuality): number {
+  const attempts = attemptsFor(view, followerId)
+  if (targetLink.faultAgesMs.length === 0) return attempts
+  // The follower is at fault unless its links to a majority have been on time since the leader's became bad.
+  // If it loses packets on all links, one of them is often good for some seconds.
+  const { badMs } = view.linkBetween(view.leaderId, followerId)
+  const hasWorked = ({ state, goodMs }: LinkQuality): boolean =>
+    state === 'good' && goodMs + 1000 * SETTLED_AFTER >= badMs
+  if (!reachesMajority(view, followerId, hasWorked)) return attempts + 1
   // The target has failed at another time, so it and the leader may be failing in turns.
   return Math.max(attempts, 1)
 }
