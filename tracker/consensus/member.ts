@@ -530,7 +530,7 @@ export class Member<T> {
     const { diskStallHandler } = this
     this.nowMs = nowMs
     this.forwarder.timeOutChanges(nowMs)
-    diskStallHandler.writeTimer.expireIfIdle(nowMs)
+    diskStallHandler.writeTimer.expireIfIdle(nowMs, this.options.log)
     if (diskStallHandler.isHung(nowMs)) return
     this.links.update(nowMs, diskStallHandler.isDiskUnfit(nowMs))
     this.judgeLeader(nowMs)

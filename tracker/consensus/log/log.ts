@@ -105,6 +105,8 @@ export interface LogStore {
   ): Promise<SnapshotWriter>
   /** Yields the chunks in order, each valid only until the next is read. */
   readSnapshot(record: SnapshotRecord): AsyncIterable<Uint8Array>
+  /** Writes a batch that changes nothing, and resolves when it is durable. It may overlap other writes. */
+  writeEmptyBatch(): Promise<void>
   /** Syncs the checkpoint file. */
   flush(): Promise<void>
   close(): Promise<void>

@@ -119,7 +119,7 @@ class Log implements LogStore {
    */
   async start(markSequence: number): Promise<LogStore> {
     this.checkpointSequenceNumber = markSequence
-    await this.enqueueWrite([], [], true, (m) => m)
+    await this.writeEmptyBatch()
     await this.disk.syncCheckpointFile()
     const keep = this.snapshot === null ? '' : snapshotFileName(this.snapshot)
     for (const name of await this.disk.listSnapshotFiles())
@@ -336,6 +336,10 @@ class Log implements LogStore {
     this.writeFailure = null
   }
 
+  writeEmptyBatch(): Promise<void> {
+    return this.enqueueWrite([], [], true, (m) => m)
+  }
+
   async flush(): Promise<void> {
     await this.disk.syncCheckpointFile()
   }
@@ -344,7 +348,7 @@ class Log implements LogStore {
     if (this.closed) return
     this.closed = true
     if (this.writeFailure === null) {
-      await this.enqueueWrite([], [], true, (m) => m).then(
+      await this.writeEmptyBatch().then(
         () => this.disk.syncCheckpointFile(),
         () => {},
       )

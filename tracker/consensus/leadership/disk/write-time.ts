@@ -1,6 +1,8 @@
 // Measures how long this member's log writes take, and compares that with another member's figure. Every
 // frame carries its sender's write time.
 
+import type { LogStore } from '../../log/log.ts'
+
 /** Weight of the newest write in the moving average. */
 const NEWEST_WRITE_WEIGHT = 0.2
 /** A disk is slow if its write time exceeds `SLOW_FACTOR` times another disk's by `SLOW_MARGIN_MS`. */
@@ -12,7 +14,7 @@ const STALLED_MS = 250
 const STALL_ALLOWANCE_MS = 900
 /** After this long without a write, the average no longer exceeds the last write. */
 const AVERAGE_EXPIRY_MS = 1000
-/** After this long without a write, the last one is forgotten too. */
+/** After this long without a write, the last one is forgotten too, or measured again if it was slow. */
 const LAST_WRITE_EXPIRY_MS = 3000
 
 export class WriteTimer {
@@ -20,6 +22,8 @@ export class WriteTimer {
   private averageMs = 0
   private lastMs = 0
   private endedAtMs = 0
+  /** The unfinished write that measures an idle disk, and when it was last seen to be unfinished. */
+  private testWrite: { readonly startedAtMs: number; seenAtMs: number } | null = null
   /** Start of the unfinished write, or Infinity if there is none. */
   startedAtMs = Number.POSITIVE_INFINITY
 
@@ -33,12 +37,27 @@ export class WriteTimer {
 
   /**
    * Forgets the writes of an idle disk. If all disks were slow and only the leader's still is, the followers
-   * get few entries or none. Their old figures would then keep that leader in office.
+   * get few entries or none. Their old figures would then keep that leader in office. But they are
+   * also idle while all disks stay slow, so a stalled disk must show with a write that it has recovered.
    */
-  expireIfIdle(nowMs: number): void {
+  expireIfIdle(nowMs: number, log: Pick<LogStore, 'writeEmptyBatch'>): void {
     const idleMs = Number.isFinite(this.startedAtMs) ? 0 : nowMs - this.endedAtMs
-    if (idleMs > LAST_WRITE_EXPIRY_MS) this.lastMs = 0
+    if (this.testWrite !== null) this.testWrite.seenAtMs = nowMs
+    else if (idleMs > LAST_WRITE_EXPIRY_MS) {
+      if (this.lastMs > STALLED_MS) void this.measureAgain(nowMs, log)
+      else this.lastMs = 0
+    }
     if (idleMs > AVERAGE_EXPIRY_MS) this.averageMs = Math.min(this.averageMs, this.lastMs)
+  }
+
+  private async measureAgain(nowMs: number, log: Pick<LogStore, 'writeEmptyBatch'>): Promise<void> {
+    const write = (this.testWrite = { startedAtMs: nowMs, seenAtMs: nowMs })
+    // The event loop finds a failure in the log, as it does after a compaction.
+    await log.writeEmptyBatch().catch(() => {})
+    this.testWrite = null
+    this.lastMs = write.seenAtMs - write.startedAtMs
+    this.averageMs = Math.min(this.averageMs, this.lastMs)
+    this.endedAtMs = write.seenAtMs
   }
 
   /** Returns the greatest of the average write time, the last one and the age of the unfinished write. */
