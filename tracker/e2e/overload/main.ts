@@ -36,11 +36,7 @@ const TRIGGERS: Record<string, Trigger> = {
     await sleep(fault.durationMs + fault.delayMs)
   },
   'all clients reconnect': async ({ load }) => load.disconnect(),
-  'an election': async ({ cluster, replica }) => {
-    await pause(await cluster.waitForLeader())
-    // As the leader, the saturated replica would have more work than before.
-    if ((await cluster.leader()) === replica) await cluster.transferLeadershipTo(cluster.all[1]!)
-  },
+  'an election': async ({ cluster }) => pause(await cluster.waitForLeader()),
   'a pause': ({ replica }) => pause(replica),
 }
 
@@ -108,8 +104,10 @@ async function measureNewCluster(
     const before = load.rateOf(performance.now() - 2 * WINDOW_MS, 2 * WINDOW_MS)
     assert.ok(before > 0, `no request succeeds before "${Object.keys(TRIGGERS)[rates.length]}"`)
     await trigger({ cluster, replica, load })
-    const endedAtMs = performance.now()
-    await sleep(MAX_RECOVERY_MS + WINDOW_MS)
+    const [endedAtMs, windowsEnded] = [performance.now(), sleep(MAX_RECOVERY_MS + WINDOW_MS)]
+    // A slow disk or an election can make the replica the leader, which has more work than it had before.
+    if ((await cluster.leader()) === replica) await cluster.transferLeadershipTo(cluster.all[1]!)
+    await windowsEnded
     // The first second has the responses that the fault has delayed. Single windows differ by chance.
     const after = [2000, 3000, 4000, MAX_RECOVERY_MS].map((ms) => load.rateOf(endedAtMs + ms, WINDOW_MS))
     rates.push({ before, after })

@@ -23,6 +23,6 @@ test('one lucky run does not hide a loss, and one unlucky run is no loss', () =>
   assert.equal(decide(75, 100), 'recovered after 6')
 })
 
-test('a collapse in a single run fails, although the others recover fully', () => {
-  assert.equal(decide(100, 100, 10, 100), 'not recovered after 7')
+test('a collapse in a single run fails, although the others would make up for it', () => {
+  assert.equal(decide(100, 30, 150), 'not recovered after 2')
 })

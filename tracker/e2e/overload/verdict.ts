@@ -4,6 +4,8 @@
 // second's budget, so the rate varies by more than the loss that the suite must notice.
 
 const MIN_RATE_RATIO = 0.9
+/** Chance does not explain a run below this, so other runs cannot make up for it. */
+const COLLAPSE_RATIO = 0.5
 const MAX_RUN_COUNT = 7
 /** By how much the first run must exceed the minimum to be the last. It shrinks to 0 for the last run. */
 const FIRST_RUN_MARGIN = 0.3
@@ -19,6 +21,7 @@ export function ratiosOf(runs: readonly Rates[]): number[] {
 
 /** Returns whether the rate is back in some window, or `undecided` if that takes another run to tell. */
 export function verdictOf(runs: readonly Rates[]): 'recovered' | 'not recovered' | 'undecided' {
+  if (runs.some(({ before, after }) => Math.max(...after) < COLLAPSE_RATIO * before)) return 'not recovered'
   const runsLeft = MAX_RUN_COUNT - runs.length
   const margin = (FIRST_RUN_MARGIN * runsLeft) / (MAX_RUN_COUNT - 1)
   if (ratiosOf(runs).some((ratio) => ratio >= MIN_RATE_RATIO + margin)) return 'recovered'
