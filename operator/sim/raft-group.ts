@@ -237,7 +237,6 @@ export class RaftGroup {
     this.term++
     this.lastLogIndex = match
     this.leaderlessSinceMs = null
-    for (const m of this.members) this.lastContactAtMsByMember.set(m.id, nowMs)
   }
 
   private appendAndReplicateEntries(nowMs: number): void {
@@ -308,7 +307,11 @@ export class RaftGroup {
         const voters = this.voters().length
         if (voters % 2 === 0)
           this.invariantViolation = `a membership change left an even number of voters (${voters})`
-        if (!this.voters().some((m) => m.id === this.leaderId)) this.leaderId = null
+        if (this.voters().some((m) => m.id === this.leaderId)) return
+        // A leader that leaves the voters transfers its role during the joint change, without an election.
+        const [successor] = this.aliveVoters(now)
+        if (successor === undefined) this.leaderId = null
+        else this.becomeLeader(successor.id, now)
       },
     }
   }
