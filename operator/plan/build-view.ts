@@ -37,7 +37,12 @@ export function buildPlannerView(observed: ObservedCluster, nowMs: number): Plan
   // The tracker applies hysteresis to this number. It is kept through elections.
   const readReplicas =
     leader === null ? (status.readReplicas ?? 0) : (leader.statusReport.shard?.readReplicas ?? 0)
-  const plannedSinceMs = findPlannedSinceTimes(observed, spec.pod.terminationGracePeriodSeconds, nowMs)
+  const plannedSinceMs = findPlannedSinceTimes(
+    observed,
+    spec.pod.terminationGracePeriodSeconds,
+    (ordinal) => (reports.has(ordinal) ? statusReportAgeMs(observed, ordinal) : 0),
+    nowMs,
+  )
   const desired = capDesiredReplicas(
     computeDesiredScale(withReadReplicas(spec, readReplicas), {
       status,

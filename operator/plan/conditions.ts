@@ -446,7 +446,8 @@ function roundOrKeepPreviousValue(before: number | undefined, now: number): numb
 const VERSION_COLLATOR = new Intl.Collator('en', { numeric: true })
 
 function memberStatusEntriesOf(v: PlannerView): MemberStatusEntry[] {
-  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...[...v.pods.keys()].map((i) => i + 1))
+  const ordinals = [...v.pods.keys(), ...v.plannedSinceMs.keys()]
+  const n = Math.max(v.observed.statefulSet?.replicas ?? 0, ...ordinals.map((i) => i + 1))
   return Array.from({ length: n }, (_, i) => memberStatusEntryOf(v, i))
 }
 

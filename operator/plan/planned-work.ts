@@ -14,14 +14,19 @@ const POD_SETUP_DEADLINE_MS = 300_000
 /** A new process is slow for this long after it has become ready. */
 const WARM_UP_MS = 30_000
 
-/** Returns, by ordinal, when the planned work on a replica began, in milliseconds since the epoch. */
+/**
+ * Returns, by ordinal, when the planned work on a replica began, in milliseconds since the epoch.
+ * `reportAgeMsOf` returns the age of the status report that the planner uses, or 0 without one.
+ */
 export function findPlannedSinceTimes(
   { trackerCluster, statefulSet, pods, podCreationError }: ObservedCluster,
   gracePeriodSeconds: number,
+  reportAgeMsOf: (ordinal: number) => number,
   nowMs: number,
 ): Map<number, number> {
   const { metadata, spec, status } = trackerCluster
-  const size = statefulSet?.replicas ?? 0
+  // While the StatefulSet is being recreated, only the status knows the replicas that have no pod yet.
+  const size = statefulSet?.replicas ?? status?.members?.length ?? 0
   const keptSize = spec.hibernated ? 0 : (statefulSet?.replicasWhenNotHibernated ?? Number.POSITIVE_INFINITY)
   const planned = new Map<number, number>()
   for (let i = 0; i < Math.max(size, ...pods.map(({ ordinal }) => ordinal + 1)); i++) {
@@ -36,21 +41,41 @@ export function findPlannedSinceTimes(
     const deadlineMs =
       pod === undefined || pod.isTerminating
         ? sinceMs + gracePeriodSeconds * 1000 + POD_RESTART_DEADLINE_MS
-        : startDeadlineMsOf(pod)
+        : startDeadlineMsOf(pod, pods, reportAgeMsOf(i))
     if (isLeaving || nowMs < deadlineMs) planned.set(i, sinceMs)
   }
   return planned
 }
 
 /** Returns when the start of a pod stops being planned work. It is 0 for a pod that has failed. */
-function startDeadlineMsOf(pod: ObservedPod): number {
+function startDeadlineMsOf(pod: ObservedPod, pods: readonly ObservedPod[], reportAgeMs: number): number {
+  if (hasFailedToStart(pod)) return 0
+  // The load in a report is that of its time, so the warm-up must have ended by then.
+  if (pod.isReady) return (pod.readinessChangedAtMs ?? 0) + WARM_UP_MS + reportAgeMs
+  if (isBeingSetUp(pod)) return pod.createdAtMs + POD_SETUP_DEADLINE_MS
+  if (pod.startedAtMs === undefined) return pod.createdAtMs + POD_RESTART_DEADLINE_MS
+  // No replica can become ready without a quorum, for which it may have to wait until others have started.
+  return Math.max(pod.startedAtMs, quorumExpectedAtMs(pods)) + POD_RESTART_DEADLINE_MS
+}
+
+/** Returns when the first pod became ready. If none is, returns when the last one started or must start. */
+function quorumExpectedAtMs(pods: readonly ObservedPod[]): number {
+  const ready = pods.filter((pod) => pod.isReady)
+  if (ready.length > 0) return Math.min(...ready.map((pod) => pod.readinessChangedAtMs ?? 0))
+  const startMsOf = (pod: ObservedPod): number =>
+    isBeingSetUp(pod) ? pod.createdAtMs + POD_SETUP_DEADLINE_MS : (pod.startedAtMs ?? 0)
+  return Math.max(...pods.filter((pod) => !hasFailedToStart(pod)).map(startMsOf))
+}
+
+function hasFailedToStart(pod: ObservedPod): boolean {
+  const wasReady = !pod.isReady && pod.readinessChangedAtMs! > pod.startedAtMs! + 2000
   // The scheduler also rejects a pod while its volume is being provisioned.
-  if (pod.lastExitCode !== null || !['', 'Unschedulable'].includes(pod.waitingReason)) return 0
-  if (pod.isReady) return (pod.readinessChangedAtMs ?? 0) + WARM_UP_MS
-  // The pod has been ready before.
-  if (pod.readinessChangedAtMs! > pod.startedAtMs! + 2000) return 0
-  if (pod.phase === 'Pending' && pod.nodeName !== '') return pod.createdAtMs + POD_SETUP_DEADLINE_MS
-  return (pod.startedAtMs ?? pod.createdAtMs) + POD_RESTART_DEADLINE_MS
+  return wasReady || pod.lastExitCode !== null || !['', 'Unschedulable'].includes(pod.waitingReason)
+}
+
+/** True if the pod has a node, which attaches its volume or pulls its image. */
+function isBeingSetUp(pod: ObservedPod): boolean {
+  return pod.phase === 'Pending' && pod.nodeName !== ''
 }
 
 /** True if planned work shifts load. A removed pod does not, and on a dead node it may never stop. */
@@ -83,7 +108,7 @@ export function isOutagePlanned({
   unreachableSinceMs,
 }: PlannerView): boolean {
   const wasStopped = isStopped(status) || readinessOf(status)?.reason === 'Forming'
-  if (plannedSinceMs.size === 0) return wasStopped && observed.statefulSet?.replicas === 0
+  if (plannedSinceMs.size === 0) return wasStopped && (observed.statefulSet?.replicas ?? 0) === 0
   return (wasStopped || status.voters === 1) && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
 }
 
