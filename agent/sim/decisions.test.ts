@@ -57,6 +57,27 @@ test('pausing stops all downloads within a round trip, and resuming completes th
   assert.equal(leecher.torrent.hasAllWantedPieces, true)
 })
 
+for (const stop of [
+  { kind: 'pause' },
+  { kind: 'disk-failed', problem: { code: 'ENOSPC', message: 'full' } },
+] as const)
+  test(`after ${stop.kind} on a saturated downlink, little arrives that a cancel could have stopped`, () => {
+    const { world, join } = newWorld()
+    const leecher = join({ downBytesPerSecond: 3.3e6 })
+    for (let i = 0; i < 4; i++)
+      world.connect(leecher, join({ initialBitfield: FULL_BITFIELD, upBytesPerSecond: 1e6 }))
+    world.clock.advance(3000)
+    leecher.handleEvent(stop)
+    world.clock.advance(5000)
+    const inTransitCount = leecher.inTransitAtStopBytes / 16384
+    assert.ok(inTransitCount > 50, `${inTransitCount} blocks were in transit`)
+    // Each seeder may finish the block that it has begun.
+    assert.ok(
+      leecher.wastedBlockCount - inTransitCount <= 4,
+      `${leecher.wastedBlockCount} blocks were wasted`,
+    )
+  })
+
 test('snubs an unresponsive peer within a second of the timeout and gets its blocks elsewhere', () => {
   const { world, join } = newWorld()
   const [silent, seeder, leecher] = [

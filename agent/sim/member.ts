@@ -62,6 +62,12 @@ export class SimulatedAgent {
   hasDecidedWhetherToLeave = false
   /** Number of blocks received that were cancelled or never requested. */
   wastedBlockCount = 0
+  /**
+   * The wasted bytes that were sent before their sender could learn of a pause or a disk failure. Like a real
+   * one, a saturated downlink queues more than a second of data, which no cancel can stop.
+   */
+  inTransitAtStopBytes = 0
+  private stoppedAtMs = Number.NEGATIVE_INFINITY
   private readonly world: Network
   private readonly uploadQueueByPeer = new Map<PeerNumber, QueuedUpload[]>()
   private readonly blockBufferByPiece = new Map<number, Uint32Array>()
@@ -84,6 +90,7 @@ export class SimulatedAgent {
   }
 
   handleEvent(event: TorrentEvent): void {
+    if (event.kind === 'pause' || event.kind === 'disk-failed') this.stoppedAtMs = this.world.clock.now()
     if (!this.hasLeft) step(this.torrent, event, this.world.clock.now(), this.effects)
   }
 
@@ -93,17 +100,25 @@ export class SimulatedAgent {
     this.handleEvent({ kind: 'reopened', have: this.torrent.have.slice() })
   }
 
-  /** Receives a peer message from a simulated connection. For a block, `data` marks it valid or corrupt. */
-  receiveMessage(link: Connection, event: TorrentEvent, data: number): void {
+  /**
+   * Receives a peer message from a simulated connection. For a block, `data` marks it valid or corrupt, and
+   * `cancelByMs` is the last time at which this agent could have sent a cancel that stops it.
+   */
+  receiveMessage(link: Connection, event: TorrentEvent, data: number, cancelByMs: number): void {
     if (this.hasLeft || !this.linksByPeerNumber.has(link.peerNumberSeenBy(this))) return
-    if (event.kind === 'block') this.receiveBlock(event, data)
+    if (event.kind === 'block') this.receiveBlock(event, data, cancelByMs)
     else this.handleEvent(event)
   }
 
-  private receiveBlock(event: Extract<TorrentEvent, { kind: 'block' }>, data: number): void {
+  private receiveBlock(
+    event: Extract<TorrentEvent, { kind: 'block' }>,
+    data: number,
+    cancelByMs: number,
+  ): void {
     const { peer, piece, begin, length } = event
     if (blockReceiveMode(this.torrent, peer, piece, begin, length) === 0) {
       this.wastedBlockCount++
+      if (this.stoppedAtMs > cancelByMs) this.inTransitAtStopBytes += length
       this.handleEvent({ kind: 'unrequested-block', peer, bytes: length })
       return
     }

@@ -38,7 +38,7 @@ export type SwarmOutcome = {
   readonly secondsUntilAllComplete: number | null
   /** Copies of the rarest piece when the seeder left, or null if it stayed. */
   readonly rarestCopiesWhenSeederLeft: number | null
-  /** Fraction of the downloaded bytes that were wasted. */
+  /** Fraction of the downloaded bytes that were wasted, except for those in transit at an injected stop. */
   readonly wastedByteFraction: number
   /** Median and maximum upload per agent, in multiples of the torrent size. */
   readonly medianCopiesUploaded: number
@@ -233,7 +233,8 @@ export class SwarmSimulation {
     const sum = (measure: (member: SimulatedAgent) => number): number =>
       agents.reduce((total, member) => total + measure(member), 0)
     const wastedByteFraction =
-      sum(({ torrent }) => torrent.wastedBytes) / sum(({ torrent }) => torrent.downloadedBytes)
+      sum(({ torrent, inTransitAtStopBytes }) => torrent.wastedBytes - inTransitAtStopBytes) /
+      sum(({ torrent }) => torrent.downloadedBytes)
     const sent = agents
       .map(({ torrent }) => torrent.uploadedBytes / world.contents.lengthBytes)
       .sort((a, b) => a - b)

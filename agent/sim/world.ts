@@ -38,7 +38,9 @@ class SimulatedConnection {
   send(from: SimulatedAgent, event: TorrentEvent, data: number): void {
     const to = this.agentAtOtherEnd(from)
     const side = this.agentsAtBothEnds[0] === from ? 0 : 1
-    let at = this.world.clock.now() + from.options.latencyMs + to.options.latencyMs
+    const latencyMs = from.options.latencyMs + to.options.latencyMs
+    const cancelByMs = this.world.clock.now() - latencyMs
+    let at = this.world.clock.now() + latencyMs
     if (event.kind === 'block') {
       at = Math.max(at, to.downlinkBusyUntilMs) + (event.length * 1000) / to.options.downBytesPerSecond
       to.downlinkBusyUntilMs = at
@@ -46,7 +48,7 @@ class SimulatedConnection {
     at = Math.max(at, this.lastArrivalMsBySender[side])
     this.lastArrivalMsBySender[side] = at
     this.world.clock.after(at - this.world.clock.now(), () => {
-      if (this.isOpen) to.receiveMessage(this, event, data)
+      if (this.isOpen) to.receiveMessage(this, event, data, cancelByMs)
     })
   }
 
