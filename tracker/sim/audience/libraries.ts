@@ -75,8 +75,8 @@ export abstract class Peer {
   readonly links = new Set<Peer>()
   readonly joinedAtMs: number
   readonly announceTimesMs: number[] = []
-  /** The times at which one of its offers got its first answer. */
-  readonly answerTimesMs: number[] = []
+  /** The first answer to each of its offers. */
+  readonly answers: { readonly from: Peer; readonly atMs: number }[] = []
   /** The latest interval from the tracker. */
   intervalMs = 10_000
   maxIntervalMs = 0
@@ -114,7 +114,7 @@ export abstract class Peer {
       const fields = { to_peer_id: other.page.id, offer_id, answer: { type: 'answer', sdp: '' } }
       clock.after(page.options.gatherMs, () => this.send(socket, fields))
     } else if (answer !== undefined && this.releaseOffer(offer_id)) {
-      this.answerTimesMs.push(clock.now())
+      this.answers.push({ from: other, atMs: clock.now() })
       this.onAnswer(other, socket)
     }
   }

@@ -53,9 +53,7 @@ export async function checkAudience(audience: Audience, seed: number, trace?: Wo
   limit('offers at one page', mostOffers(run), maxOffers)
   const uniformAnswers = newcomersAnswers(uniform)
   const maxMissedAnswers = Math.max(CHANCE_ANSWER_COUNT, Math.floor(uniformAnswers / 10))
-  // All replicas send a newcomer's offers to the same pages of a room, because they could otherwise cross.
-  if (!(listsAllReplicas && run.pages.length <= MAX_ROOM_SIZE))
-    limit('answers that newcomers miss', uniformAnswers - newcomersAnswers(run), maxMissedAnswers)
+  limit('answers that newcomers miss', uniformAnswers - newcomersAnswers(run), maxMissedAnswers)
   limit(
     'unanswered offers of one page',
     Math.max(...run.pages.map((page) => page.maxHeldOfferCount)),
@@ -112,10 +110,14 @@ function play(audience: Audience, seed: number, world: World): Run {
   return { pages, peers, completeMs, repairMs }
 }
 
+/** Counts each pair of pages once, because a second answer between them adds no link. */
 function newcomersAnswers({ peers }: Run): number {
-  return peers.flatMap(({ answerTimesMs, joinedAtMs }) =>
-    answerTimesMs.filter((atMs) => atMs < joinedAtMs + NEWCOMER_MS),
-  ).length
+  const pairs = peers.flatMap(({ answers, joinedAtMs, page }) =>
+    answers
+      .filter(({ atMs }) => atMs < joinedAtMs + NEWCOMER_MS)
+      .map(({ from }) => [page.id, from.page.id].sort().join()),
+  )
+  return new Set(pairs).size
 }
 
 function connectedCount(first: Peer): number {

@@ -11,6 +11,7 @@ import { SignalRelay } from '../../frontend/ws/signals/relay.ts'
 import { WebTracker } from '../../frontend/ws/tracker.ts'
 
 const COMMIT_INTERVAL_MS = 100
+const CHECK_INTERVAL_MS = 100
 const RELAY_DELAY_MS = 2
 
 /** The fields of the protocol's messages that the libraries use. */
@@ -63,6 +64,13 @@ export class SkepTracker implements Tracker {
         relay,
         floodThreshold: 0,
       })
+      // The timers of separate processes do not fire together.
+      clock.after(random.below(CHECK_INTERVAL_MS), () =>
+        clock.every(CHECK_INTERVAL_MS, () => {
+          tracker.runPeriodicChecks(clock.now())
+          relay.flush()
+        }),
+      )
       return { tracker, relay }
     })
     clock.every(COMMIT_INTERVAL_MS, () => this.commit())
@@ -83,10 +91,8 @@ export class SkepTracker implements Tracker {
   }
 
   private commit(): void {
-    for (const { tracker } of this.replicas) {
-      tracker.runPeriodicChecks(this.clock.now())
+    for (const { tracker } of this.replicas)
       tracker.pendingChanges.publishToReplicaThread(this.table.sharedState)
-    }
     this.table.applyQueuedChanges()
     for (const { tracker, relay } of this.replicas) {
       tracker.respondAfterCommits(this.clock.now())
