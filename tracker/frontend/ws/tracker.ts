@@ -17,6 +17,7 @@ import type { Outcome, PipelineResult } from '../../announce/outcomes.ts'
 import * as outcomes from '../../announce/outcomes.ts'
 import { AnnouncePipeline, type PipelineOptions } from '../../announce/pipeline.ts'
 import type { SwarmCounts } from '../../shard/forward/client.ts'
+import { hasSeveralOwners } from '../../swarm/peers/socket-owners.ts'
 import { MAX_ROOM_SIZE } from '../../swarm/queries/offer-recipients.ts'
 import { MAX_OFFER_RECIPIENTS, WebAnnouncer } from '../../swarm/queries/web-announce.ts'
 import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
@@ -255,6 +256,7 @@ export class WebTracker {
    * ends with its socket, so a commit would make nothing durable. Returns false if the swarm has few
    * recipients, because two pages that join it at once must not miss each other. It also does if a recipient
    * is busy: a join gets no offers until it is stored, so a crowd would aim all of them at the first viewers.
+   * Nor can pages that list several replicas wait, because those divide the recipients by the stored owners.
    */
   private tryServeBeforeCommit(announce: Announce): boolean {
     const { pipeline, announcer } = this
@@ -263,7 +265,8 @@ export class WebTracker {
     if (pipeline.serveWithoutChange(this.record.request, outcomes.SERVED) !== outcomes.SERVED) return false
     const { browserCount, recipients, history } = announcer
     if (browserCount <= SMALL_SWARM_SIZE || recipients.length < offers.length) return false
-    if (recipients.slice(0, offers.length).some(({ pageId }) => history.isBusy(pageId))) return false
+    for (const { pageId, ownerMask } of recipients.slice(0, offers.length))
+      if (history.isBusy(pageId) || hasSeveralOwners(ownerMask)) return false
     if (!announcer.isClientInSwarm) announcer[seeder ? 'seeders' : 'leechers']++
     this.upkeep.markOutdated({ infoHashAndPeerId: keyOf(announce) })
     return true
@@ -393,11 +396,12 @@ export class WebTracker {
   ): void {
     const { announcer, options } = this
     const peer = announce.event === 'stopped' ? undefined : options.registry.get(keyOf(announce))
+    const isJoin = peer?.activity.intervalMs === 0
     const interval =
       peer === undefined ? this.pipeline.intervalSeconds : this.grantInterval(client, peer, offers)
     options.counts.responses++
     this.respondToAnnounce(client, announce, outcome, announceReply(announce.infoHash, announcer, interval))
-    this.signals.forwardOffers(announce, offers, announcer.recipients, this.nowMs)
+    this.signals.forwardOffers(announce, offers, isJoin, this.nowMs)
   }
 
   /** Chooses and records the interval of a peer whose swarm `announcer` has just read, in seconds. */

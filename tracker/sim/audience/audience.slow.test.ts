@@ -74,3 +74,16 @@ testAudience(
     Math.max(...peers.flatMap(({ announceTimesMs: times }) => times.slice(1).map((ms, i) => ms - times[i]!))),
   25_000,
 )
+
+for (const [where, pages] of Object.entries({
+  'a room, one after another': joining(10, 0, 300, homeAddress),
+  'a room at once': joining(10, 0, 0, homeAddress),
+  'a stream within a second': [
+    ...joining(5, 0, 100, homeAddress),
+    ...joining(30, 5000, 20, (i) => homeAddress(9 + i)),
+  ],
+}))
+  test(`pages that list all replicas meet enough others when they join ${where}`, async () => {
+    const site = { library: 'webtorrent', replicaCount: 3, listsAllReplicas: true, maxGatherMs: 30 } as const
+    assert.deepEqual((await checkAudience({ ...site, pages, stayMs: 30_000 }, 1)).violations, [])
+  })

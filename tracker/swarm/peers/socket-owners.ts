@@ -36,6 +36,10 @@ export function ownerBitOf(store: Store, member: number, incarnation: number): n
   return index < 0 ? 0 : 1 << index
 }
 
+export function hasSeveralOwners(ownerMask: number): boolean {
+  return (ownerMask & (ownerMask - 1)) !== 0
+}
+
 /** True if another run of a member's process than `incarnation` still owns WebSocket peers. */
 export function hasOtherOwningRun(store: Store, member: number, incarnation: number): boolean {
   return liveOwnersOf(store, member).some((owner) => owner.incarnation !== incarnation)

@@ -113,6 +113,20 @@ function isLeftToOtherReplica(ownerMask: number, ownBit: number, unit: number): 
   return bits[unit % bits.length] !== ownBit
 }
 
+/**
+ * Returns the bit in `ownerMask` that a number chooses, or 0 if it has none. This is rendezvous hashing, so
+ * a replica that knows only some of the owners still chooses itself if the others do.
+ */
+function chooseOwnerBit(ownerMask: number, key: number): number {
+  let [chosen, maxWeight] = [0, -1]
+  for (let rest = ownerMask; rest !== 0; rest &= rest - 1) {
+    const mixed = Math.imul(key ^ Math.imul(Math.clz32(rest & -rest), 0x85ebca6b), 0x9e3779b1)
+    const weight = Math.imul(mixed ^ (mixed >>> 15), 0x9e3779b1) >>> 0
+    if (weight > maxWeight) [chosen, maxWeight] = [rest & -rest, weight]
+  }
+  return chosen
+}
+
 export class WebAnnouncer extends Announcer {
   /** The peers that the last announce selected for its offers, the best first. */
   recipients: OfferRecipient[] = []
@@ -152,6 +166,18 @@ export class WebAnnouncer extends Announcer {
       if (member !== 0 && member !== this.localMember.id) members.push(member)
     }
     return members
+  }
+
+  /**
+   * Returns the last announce's recipients, without those that its client reaches through another replica. Of
+   * the replicas that two pages share, one serves both directions, so it sees when their offers would cross.
+   */
+  ownShareOfRecipients(clientPeerId: string): OfferRecipient[] {
+    const clientId = pageIdOf(clientPeerId)
+    return this.recipients.filter(({ pageId, ownerMask }) => {
+      const bit = chooseOwnerBit(ownerMask & this.clientOwnerMask, pageId ^ clientId)
+      return this.otherMembersOf(bit).length === 0
+    })
   }
 
   /** Returns the word for the `key` of a browser's change record. */

@@ -9,7 +9,7 @@ import { KeyedRateLimiter } from '@skep/wire/rate-limit.ts'
 import type { AddressKey } from '../../http/scheduling.ts'
 
 /** Trystero raises a shorter interval to this. */
-export const MIN_INTERVAL_SECONDS = 10
+const MIN_INTERVAL_SECONDS = 10
 /** An announce with its offers and answers takes up to a millisecond of CPU time. */
 export const SHORT_WEB_INTERVALS_PER_SECOND = 200
 /** The share of one IPv4 /24 or IPv6 /48. */
@@ -23,6 +23,8 @@ export const OFFER_LIFETIME_MS = 50_000
  */
 const MAX_OFFERS_WITH_SHORT_INTERVALS = 30
 const OFFERS_PER_PAGE_PER_SECOND = 1.5
+/** The longest short interval that a page's number of offers can cause. */
+export const MAX_PAGE_INTERVAL_SECONDS = MAX_OFFERS_WITH_SHORT_INTERVALS / OFFERS_PER_PAGE_PER_SECOND
 /** Above this, even the early announces of its first swarms could make a page hold more than 300 offers. */
 export const MAX_OFFERS_WITH_EARLY_ANNOUNCES = 200
 

@@ -204,6 +204,33 @@ test('a repeated offer waits for the answer of its recipient, and then goes on t
   assert.deepEqual(offerCounts(), [1, 1], 'an offer stands only until the next announce is due')
 })
 
+test('a page that has met nine others at once checks each of those links within 24 s', (t) => {
+  const w = new Fixture(t)
+  const [ann, ...others] = Array.from({ length: 10 }, () => new FakeClient())
+  w.announce(ann!, 'ann')
+  for (const [i, other] of others.entries()) w.announce(other, `other${i}`, offers(...'123456789'))
+  const offer = offers('1')
+  for (const other of others) other.takeReceived()
+  for (const seconds of [8, 10, 6]) {
+    for (let i = 0; i < 2; i++) w.announce(ann!, 'ann', offer)
+    w.advanceSeconds(seconds)
+  }
+  assert.equal(others.filter(({ received }) => received.length === 0).length, 0)
+})
+
+test('an offer stands for an interval that many swarms have lengthened, but only in a room', (t) => {
+  const passedOnCounts = [2, 13].map((otherCount) => {
+    const w = new Fixture(t)
+    for (let i = 0; i < otherCount; i++) w.announce(new FakeClient(), `other${i}`)
+    const [ann, offer] = [new FakeClient(), offers('1')]
+    for (let i = 1; i < 20; i++) w.announce(ann, 'ann', { info_hash: idOf(`swarm${i}`) })
+    for (let i = 0; i < 2; i++) assert.equal(w.announce(ann, 'ann', offer)[0]!.interval, 14)
+    w.advanceSeconds(10)
+    return w.counts.offersPassedOn
+  })
+  assert.deepEqual(passedOnCounts, [1, 0])
+})
+
 test('a second connection of a peer, which gets no interval from the budget, leaves no standing offer', (t) => {
   const w = new Fixture(t)
   for (const name of ['ann', 'bob', 'cleo']) w.announce(new FakeClient(), name)

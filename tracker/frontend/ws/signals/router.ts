@@ -6,7 +6,7 @@
 // lists several replicas sends offers through each, so all of them get a notice of an offer to that page.
 
 import { encodeForwardedSignal, type Offer } from '@skep/wire/tracker/web-tracker.ts'
-import type { OfferHistory } from '../../../swarm/queries/offer-recipients.ts'
+import { MAX_ROOM_SIZE, type OfferHistory } from '../../../swarm/queries/offer-recipients.ts'
 import { type OfferRecipient, pageIdOf, type WebAnnouncer } from '../../../swarm/queries/web-announce.ts'
 import type { WebCounts } from '../connection/counters.ts'
 import type { PeerRegistry, WebPeer } from '../peers/registry.ts'
@@ -45,20 +45,23 @@ export class SignalRouter {
     }
   }
 
-  /** Forwards the offers of an announce, except for a repeated one whose recipient may still answer. */
-  forwardOffers(
-    announce: Announce,
-    offers: readonly Offer[],
-    recipients: readonly OfferRecipient[],
-    nowMs: number,
-  ): void {
-    const { counts, registry } = this.options
+  /**
+   * Forwards the offers of an announce to the recipients that the announcer has just selected, except for a
+   * repeated offer whose recipient may still answer. `isJoin` is true for a peer's first announce here.
+   */
+  forwardOffers(announce: Announce, offers: readonly Offer[], isJoin: boolean, nowMs: number): void {
+    const { counts, registry, announcer } = this.options
+    const isRoom = announcer.browserCount <= MAX_ROOM_SIZE
+    // A page joins at all its replicas at once, and they order a room alike. They therefore divide it, except
+    // for Trystero's only offer. Later announces reach everyone, in case one of those replicas has failed.
+    const isDivided = isRoom && isJoin && offers.length > 1
+    const recipients = isDivided ? announcer.ownShareOfRecipients(announce.peerId) : announcer.recipients
     const sender = registry.get(announce.infoHash + announce.peerId)
     if (sender !== undefined && offers.length === 1) {
       const { meetings } = sender
       const isRepeat = offers[0]!.id === meetings.lastOfferId
       meetings.repeatsOffers ||= isRepeat
-      if (meetings.repeatsOffers) this.standingOffers.keep(sender, offers[0]!, recipients, nowMs)
+      if (meetings.repeatsOffers && isRoom) this.standingOffers.keep(sender, offers[0]!, recipients, nowMs)
       if (isRepeat && nowMs < meetings.offerTakenUntilMs) return void counts.offersRepeated++
     }
     for (const reason of this.distribute(announce, sender, offers, recipients, nowMs)) counts[reason]++
