@@ -256,7 +256,7 @@ export class WebTracker {
    * ends with its socket, so a commit would make nothing durable. Returns false if the swarm has few
    * recipients, because two pages that join it at once must not miss each other. It also does if a recipient
    * is busy: a join gets no offers until it is stored, so a crowd would aim all of them at the first viewers.
-   * Nor can pages that list several replicas wait, because those divide the recipients by the stored owners.
+   * Replicas that each get several offers of a page divide the recipients, which needs their stored owners.
    */
   private tryServeBeforeCommit(announce: Announce): boolean {
     const { pipeline, announcer } = this
@@ -266,7 +266,7 @@ export class WebTracker {
     const { browserCount, recipients, history } = announcer
     if (browserCount <= SMALL_SWARM_SIZE || recipients.length < offers.length) return false
     for (const { pageId, ownerMask } of recipients.slice(0, offers.length))
-      if (history.isBusy(pageId) || hasSeveralOwners(ownerMask)) return false
+      if (history.isBusy(pageId) || (offers.length > 1 && hasSeveralOwners(ownerMask))) return false
     if (!announcer.isClientInSwarm) announcer[seeder ? 'seeders' : 'leechers']++
     this.upkeep.markOutdated({ infoHashAndPeerId: keyOf(announce) })
     return true

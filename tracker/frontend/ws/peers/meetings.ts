@@ -8,7 +8,7 @@ const MAX_MEETINGS = 16
 /** A sent offer counts as this much later than a received one, so that two pages take turns. */
 const TURN_MS = 2000
 /** A page that the peer has met is probably linked to it, and then ignores its offer. */
-const KNOWN_PAGE_ANSWER_TIMEOUT_MS = 1500
+export const KNOWN_PAGE_ANSWER_TIMEOUT_MS = 1500
 
 export class Meetings {
   /** Page IDs (`pageIdOf`), and the time of the last offer to or from each. */

@@ -6,13 +6,12 @@ import type { Offer } from '@skep/wire/tracker/web-tracker.ts'
 import { isLateBrowser } from '../../../swarm/peers/browser-detail.ts'
 import type { OfferRecipient } from '../../../swarm/queries/web-announce.ts'
 import { MAX_PAGE_INTERVAL_SECONDS } from '../peers/intervals.ts'
-import type { Meetings } from '../peers/meetings.ts'
+import { KNOWN_PAGE_ANSWER_TIMEOUT_MS, type Meetings } from '../peers/meetings.ts'
 import type { WebPeer } from '../peers/registry.ts'
 
 /** Two pages that have exchanged no offer for this long get one, in case they have lost their link. */
-const LINK_CHECK_INTERVAL_MS = 20_000
-/** A page that still has its link ignores the offer, which goes on to the next page after this time. */
-const LINK_CHECK_DURATION_MS = 2000
+const LINK_CHECK_INTERVAL_MS = 21_000
+const SCAN_INTERVAL_MS = 500
 /** An offer stands until the next announce is due, and this much longer. */
 const GRACE_MS = 2000
 /** Trystero's has about 1,000 characters. */
@@ -38,10 +37,10 @@ export class StandingOffers {
     this.offersBySender.set(sender, { offer, recipients, endsAtMs: nowMs + intervalMs + GRACE_MS })
   }
 
-  /** Yields the offers that are due, at most once per second, each with its possible recipients. */
+  /** Yields the offers that are due, at most twice per second, each with its possible recipients. */
   *due(nowMs: number): Generator<[sender: WebPeer, offer: Offer, recipients: OfferRecipient[]]> {
     if (nowMs < this.nextCheckAtMs) return
-    this.nextCheckAtMs = nowMs + 1000
+    this.nextCheckAtMs = nowMs + SCAN_INTERVAL_MS
     for (const [sender, { offer, recipients, endsAtMs }] of this.offersBySender) {
       const { meetings } = sender
       if (nowMs >= endsAtMs || offer.id !== meetings.lastOfferId) this.offersBySender.delete(sender)
@@ -61,7 +60,7 @@ function dueRecipientsOf(meetings: Meetings, recipients: readonly OfferRecipient
   const metAtMs = ({ pageId }: OfferRecipient) => meetings.metAtMs(pageId)
   const queue = recipients.toSorted((a, b) => metAtMs(a) - metAtMs(b))
   const last = queue.findLastIndex((each, position) => {
-    const checkAtMs = nowMs + position * LINK_CHECK_DURATION_MS
+    const checkAtMs = nowMs + position * KNOWN_PAGE_ANSWER_TIMEOUT_MS
     return metAtMs(each) <= Math.max(0, checkAtMs - LINK_CHECK_INTERVAL_MS)
   })
   return queue.slice(0, last + 1)
