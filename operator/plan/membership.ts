@@ -142,7 +142,8 @@ export function planRemovedMemberReplacement(v: PlannerView): PlannerDecision[] 
     if (memberOfPod(v, ordinal)?.isReachableFromLeader === true) continue
     const unknown = r.bootstrapPendingReason === '' && !v.raftMembers.some((m) => m.id === r.memberID)
     const forLong = !pod.isReady && v.nowMs - pod.createdAtMs >= v.spec.replaceAfterSeconds * 1000
-    if (r.removalReason === '' && !(unknown && forLong)) continue
+    // A replica that is still starting may have joined since the leader's report.
+    if (r.removalReason === '' && (!unknown || !forLong || v.plannedSinceMs.has(ordinal))) continue
     const why = r.removalReason === '' ? `member ID ${r.memberID} is unknown` : r.removalReason
     decisions.push(
       replaceMemberDecision(
