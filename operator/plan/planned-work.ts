@@ -109,7 +109,12 @@ export function isOutagePlanned({
 }: PlannerView): boolean {
   const wasStopped = isStopped(status) || readinessOf(status)?.reason === 'Forming'
   if (plannedSinceMs.size === 0) return wasStopped && (observed.statefulSet?.replicas ?? 0) === 0
-  return (wasStopped || status.voters === 1) && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
+  // If a hibernation ends at once, the cluster may serve for a moment before the old pods have stopped.
+  const size = observed.statefulSet?.replicas ?? 0
+  const restartsAll =
+    plannedSinceMs.size === size && 2 * observed.pods.filter((p) => p.isReady).length <= size
+  const needsRestartedVoters = wasStopped || restartsAll || status.voters === 1
+  return needsRestartedVoters && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
 }
 
 function isStopped(status: TrackerClusterStatus): boolean {
