@@ -44,7 +44,8 @@ class PlannedWork {
   private unsettledAtMs = 0
   private nextChangeAtMs = Number.POSITIVE_INFINITY
   private slowUntilMs = 0
-  private fault: { readonly node: string; readonly reportByMs: number } | null = null
+  private fault: { readonly node: string; readonly podName: string; readonly reportByMs: number } | null =
+    null
   private isDone = false
 
   constructor(seed: number, onTraceLine?: (line: string) => void) {
@@ -170,7 +171,11 @@ class PlannedWork {
     if (pods.every(isPodReady) || !this.random.chance(0.3)) return
     const pod = this.random.pick(pods)
     const withinMs = REPORT_WITHIN_MS[isPodReady(pod) ? 'other' : 'restarting']
-    this.fault = { node: nodeNameOf(pod), reportByMs: environment.nowMs() + withinMs }
+    this.fault = {
+      node: nodeNameOf(pod),
+      podName: pod.metadata.name,
+      reportByMs: environment.nowMs() + withinMs,
+    }
     environment.writeTraceLine(`FAULT node lost: ${pod.metadata.name}`)
     this.sim.faultInjection.slowPodName = undefined
     // The load of a lost replica is real demand on the others.
@@ -179,9 +184,16 @@ class PlannedWork {
     kubernetes.failNode(this.fault.node)
   }
 
-  private awaitReport({ node, reportByMs }: NonNullable<PlannedWork['fault']>): void {
-    const { kubernetes, environment, invariants } = this.sim
-    this.isDone = this.cluster.status!.conditions!.some((c) => c.type === 'Degraded' && c.status === 'True')
+  private awaitReport({ node, podName, reportByMs }: NonNullable<PlannedWork['fault']>): void {
+    const { apiServer, kubernetes, environment, invariants } = this.sim
+    // The rollout may end before the report is due. Its surge pod is then no longer part of the cluster.
+    const size = this.cluster.status!.desiredReplicas!
+    const isRemovedSurgePod =
+      podName === `t-${size}` && apiServer.get('StatefulSet', 'n', 't')?.spec?.replicas === size
+    const isReported = this.cluster.status!.conditions!.some(
+      (c) => c.type === 'Degraded' && c.status === 'True',
+    )
+    this.isDone = isReported || isRemovedSurgePod
     if (this.isDone) kubernetes.recoverNode(node)
     else if (environment.nowMs() > reportByMs)
       invariants.reportViolation(`the loss of ${node} is not reported`)
