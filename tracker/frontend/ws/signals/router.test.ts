@@ -213,7 +213,7 @@ test('a page that has met nine others at once checks each of those links within 
   for (const other of others) other.takeReceived()
   for (const seconds of [8, 10, 6]) {
     for (let i = 0; i < 2; i++) w.announce(ann!, 'ann', offer)
-    w.advanceSeconds(seconds)
+    for (let i = 0; i < 10 * seconds; i++) w.tracker.runPeriodicChecks((w.nowMs += 100))
   }
   assert.equal(others.filter(({ received }) => received.length === 0).length, 0)
 })
