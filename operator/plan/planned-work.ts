@@ -111,8 +111,8 @@ export function isOutagePlanned({
   if (plannedSinceMs.size === 0) return wasStopped && (observed.statefulSet?.replicas ?? 0) === 0
   // If a hibernation ends at once, the cluster may serve for a moment before the old pods have stopped.
   const size = observed.statefulSet?.replicas ?? 0
-  const restartsAll =
-    plannedSinceMs.size === size && 2 * observed.pods.filter((p) => p.isReady).length <= size
+  const beganTogether = plannedSinceMs.size === size && new Set(plannedSinceMs.values()).size === 1
+  const restartsAll = beganTogether && 2 * observed.pods.filter((p) => p.isReady).length <= size
   const needsRestartedVoters = wasStopped || restartsAll || status.voters === 1
   return needsRestartedVoters && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
 }
