@@ -396,12 +396,11 @@ export class WebTracker {
   ): void {
     const { announcer, options } = this
     const peer = announce.event === 'stopped' ? undefined : options.registry.get(keyOf(announce))
-    const isJoin = peer?.activity.intervalMs === 0
     const interval =
       peer === undefined ? this.pipeline.intervalSeconds : this.grantInterval(client, peer, offers)
     options.counts.responses++
     this.respondToAnnounce(client, announce, outcome, announceReply(announce.infoHash, announcer, interval))
-    this.signals.forwardOffers(announce, offers, isJoin, this.nowMs)
+    this.signals.forwardOffers(announce, offers, this.nowMs)
   }
 
   /** Chooses and records the interval of a peer whose swarm `announcer` has just read, in seconds. */

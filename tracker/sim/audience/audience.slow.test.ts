@@ -24,7 +24,7 @@ function testAudience(
 testAudience(
   'the first viewers get few offers when 1,000 join within 5 s',
   {
-    library: 'p2p-media-loader',
+    library: 'p2p-media-loader 2',
     pages: [...joining(10, 0, 10, homeAddress), ...joining(1000, 2000, 5, (i) => homeAddress(10 + i))],
     stayMs: 2000,
   },
@@ -35,7 +35,7 @@ testAudience(
 testAudience(
   'two viewers beside an office of 100 get few offers',
   {
-    library: 'p2p-media-loader',
+    library: 'p2p-media-loader 2',
     pages: [...joining(2, 0, 10, homeAddress), ...joining(100, 500, 50, () => '30.0.0.1')],
     stayMs: 2000,
   },
@@ -87,3 +87,9 @@ for (const [where, pages] of Object.entries({
     const site = { library: 'webtorrent', replicaCount: 3, listsAllReplicas: true, maxGatherMs: 30 } as const
     assert.deepEqual((await checkAudience({ ...site, pages, stayMs: 30_000 }, 1)).violations, [])
   })
+
+test('pages that list all replicas meet enough others although their first announce has no offers', async () => {
+  const site = { library: 'p2p-media-loader 5', replicaCount: 3, listsAllReplicas: true } as const
+  const pages = joining(10, 0, 3000, homeAddress)
+  assert.deepEqual((await checkAudience({ ...site, pages, stayMs: 60_000 }, 1)).violations, [])
+})

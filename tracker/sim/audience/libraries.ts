@@ -1,5 +1,5 @@
 // Models of the browser libraries: their offers, their timers, and which signals they ignore. They follow
-// the versions in testing/tools/packages.ts.
+// the versions in testing/tools/packages.ts, and p2p-media-loader 2.3, which many sites still use.
 
 import type { Timer, VirtualClock } from '@skep/testing/sim/clock.ts'
 import type { Message, Send, Tracker } from './trackers.ts'
@@ -8,7 +8,13 @@ import type { Message, Send, Tracker } from './trackers.ts'
 const ANSWER_LIFETIME_MS = 24_000
 const CONNECT_MS = 200
 
-export const LIBRARIES = ['webtorrent', 'p2p-media-loader', 'p2pt', 'Trystero'] as const
+export const LIBRARIES = [
+  'webtorrent',
+  'p2p-media-loader 2',
+  'p2p-media-loader 5',
+  'p2pt',
+  'Trystero',
+] as const
 export type Library = (typeof LIBRARIES)[number]
 
 export type PageOptions = {
@@ -61,8 +67,7 @@ export class Page {
   }
 
   join(infoHash: string): void {
-    const Model = this.options.library === 'Trystero' ? TrysteroPeer : BitTorrentTrackerPeer
-    const peer = new Model(this, infoHash)
+    const peer = new MODELS[this.options.library](this, infoHash)
     this.world.peers.set(infoHash + this.id, peer)
     for (const socket of this.sockets.keys()) peer.start(socket)
   }
@@ -96,17 +101,20 @@ export abstract class Peer {
   }
 
   abstract start(socket: number): void
-  protected abstract onInterval(socket: number): void
+  protected abstract onInterval(socket: number, swarmSize: number): void
   protected abstract onAnswer(from: Peer, socket: number): void
   protected abstract ignoresOfferFrom(other: Peer): boolean
 
-  receive({ peer_id, interval, offer, answer, offer_id = '' }: Message, socket: number): void {
+  receive(
+    { peer_id, interval, incomplete = 0, offer, answer, offer_id = '' }: Message,
+    socket: number,
+  ): void {
     const { page, clock } = this
     const other = page.world.peers.get(this.infoHash + peer_id)!
     if (interval !== undefined) {
       this.intervalMs = 1000 * interval
       this.maxIntervalMs = Math.max(this.maxIntervalMs, this.intervalMs)
-      this.onInterval(socket)
+      this.onInterval(socket, incomplete)
     } else if (offer !== undefined) {
       page.receivedOfferCount++
       if (this.ignoresOfferFrom(other)) return
@@ -143,6 +151,14 @@ export abstract class Peer {
     })
   }
 
+  /** Of two crossed offers, keeps that of the lower ID. */
+  protected connectUnlessCrossed(from: Peer): void {
+    const yields = this.isAnswering(from) && this.page.id > from.page.id
+    if (yields || this.links.has(from) || this.connecting.has(from)) return
+    this.answeringUntilMs.delete(from)
+    this.connectTo(from)
+  }
+
   protected createOffer(): string {
     const { page } = this
     const id = `${page.id.trim()}/${page.offerTimesMs.push(this.clock.now())}`
@@ -158,6 +174,15 @@ export abstract class Peer {
     return isHeld
   }
 
+  /** Announces new offers, which it holds for 50 s. */
+  protected announceNewOffers(socket: number, count: number, fields: Partial<Message> = {}): void {
+    const ids = Array.from({ length: count }, () => this.createOffer())
+    this.clock.after(this.page.options.gatherMs, () => this.sendAnnounce(socket, ids, fields))
+    this.clock.after(50_000, () => {
+      for (const id of ids) this.releaseOffer(id)
+    })
+  }
+
   protected sendAnnounce(socket: number, offerIds: readonly string[], fields: Partial<Message> = {}): void {
     this.announceTimesMs.push(this.clock.now())
     const offers = offerIds.map((offer_id) => ({ offer_id, offer: { type: 'offer', sdp: '' } }))
@@ -169,23 +194,12 @@ export abstract class Peer {
   }
 }
 
-/**
- * The client of `bittorrent-tracker`, which all libraries but Trystero use. Each announce has five new
- * offers, which it holds for 50 s. Each response restarts the timer.
- */
+/** The client of `bittorrent-tracker`. Each announce has five new offers, and each response restarts the timer. */
 class BitTorrentTrackerPeer extends Peer {
   private readonly timersBySocket = new Map<number, Timer>()
 
   start(socket: number): void {
-    this.announce(socket, this.page.options.library === 'p2pt' ? {} : { event: 'started' })
-  }
-
-  private announce(socket: number, fields: Partial<Message> = {}): void {
-    const ids = Array.from({ length: 5 }, () => this.createOffer())
-    this.clock.after(this.page.options.gatherMs, () => this.sendAnnounce(socket, ids, fields))
-    this.clock.after(50_000, () => {
-      for (const id of ids) this.releaseOffer(id)
-    })
+    this.announceNewOffers(socket, 5, this.page.options.library === 'p2pt' ? {} : { event: 'started' })
   }
 
   protected onInterval(socket: number): void {
@@ -193,7 +207,7 @@ class BitTorrentTrackerPeer extends Peer {
     if (previous !== undefined) this.clock.cancel(previous)
     this.timersBySocket.set(
       socket,
-      this.clock.after(this.intervalMs, () => this.announce(socket)),
+      this.clock.after(this.intervalMs, () => this.announceNewOffers(socket, 5)),
     )
   }
 
@@ -207,6 +221,47 @@ class BitTorrentTrackerPeer extends Peer {
     return library === 'webtorrent'
       ? this.hasConnectionTo(other)
       : library !== 'p2pt' && this.links.has(other)
+  }
+}
+
+/**
+ * p2p-media-loader 5 joins without offers, and then has one for each other page that the tracker counts, up to
+ * five. It raises an interval to 20 s, and restarts its timer only if the interval changes.
+ */
+class MediaLoaderPeer extends Peer {
+  private readonly trackersBySocket = new Map<
+    number,
+    { intervalMs: number; swarmSize: number; timer?: Timer }
+  >()
+
+  start(socket: number): void {
+    this.sendAnnounce(socket, [], { event: 'started' })
+  }
+
+  protected onInterval(socket: number, swarmSize: number): void {
+    const tracker = this.trackersBySocket.getOrInsert(socket, { intervalMs: 0, swarmSize })
+    tracker.swarmSize = swarmSize || tracker.swarmSize
+    const announce = () => this.announceNewOffers(socket, Math.min(5, Math.max(1, tracker.swarmSize - 1)))
+    if (tracker.timer === undefined && swarmSize > 1) announce()
+    const intervalMs = Math.max(20_000, this.intervalMs)
+    if (intervalMs === tracker.intervalMs) return
+    tracker.intervalMs = intervalMs
+    if (tracker.timer !== undefined) this.clock.cancel(tracker.timer)
+    const repeatAfter = (delayMs: number): void => {
+      tracker.timer = this.clock.after(delayMs, () => {
+        announce()
+        repeatAfter(this.page.options.gatherMs + intervalMs)
+      })
+    }
+    repeatAfter(intervalMs)
+  }
+
+  protected onAnswer(from: Peer): void {
+    this.connectUnlessCrossed(from)
+  }
+
+  protected ignoresOfferFrom(other: Peer): boolean {
+    return this.hasConnectionTo(other)
   }
 }
 
@@ -243,14 +298,18 @@ class TrysteroPeer extends Peer {
 
   protected onAnswer(from: Peer, socket: number): void {
     this.announce(socket)
-    // Of two crossed offers, that of the lower ID wins.
-    const yields = this.isAnswering(from) && this.page.id > from.page.id
-    if (yields || this.links.has(from) || this.connecting.has(from)) return
-    this.answeringUntilMs.delete(from)
-    this.connectTo(from)
+    this.connectUnlessCrossed(from)
   }
 
   protected ignoresOfferFrom(other: Peer): boolean {
     return this.hasConnectionTo(other)
   }
+}
+
+const MODELS = {
+  webtorrent: BitTorrentTrackerPeer,
+  'p2p-media-loader 2': BitTorrentTrackerPeer,
+  'p2p-media-loader 5': MediaLoaderPeer,
+  p2pt: BitTorrentTrackerPeer,
+  Trystero: TrysteroPeer,
 }

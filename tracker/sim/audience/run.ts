@@ -13,6 +13,11 @@ const MAX_HELD_OFFERS = 300
 const MAX_ROOM_SIZE = 10
 /** The time within which a room is complete, and a lost link returns. */
 const MAX_LINK_MS = 25_000
+/**
+ * The same for p2p-media-loader 5, which announces only every 20 s. Its offers follow the count of its last
+ * response, so after a room has grown, they reach all pages only at its second announce.
+ */
+const MAX_MEDIA_LOADER_LINK_MS = 45_000
 /** A page that has more swarms, each counted once per replica, may get a longer interval. */
 const MAX_SWARMS_WITH_FAST_REPAIR = 6
 /** The answers of this time after a join are those of a newcomer. */
@@ -63,7 +68,10 @@ export async function checkAudience(audience: Audience, seed: number, trace?: Wo
   if (run.peers.length > MAX_ROOM_SIZE)
     limit('pages outside the graph of the first', run.peers.length - connectedCount(run.peers[0]!), 0)
   const hasManySwarms = announcesPerRound > MAX_SWARMS_WITH_FAST_REPAIR
-  const maxLinkMs = Math.max(MAX_LINK_MS, hasManySwarms ? intervalMs + 2000 : 0)
+  const maxLinkMs = Math.max(
+    library === 'p2p-media-loader 5' ? MAX_MEDIA_LOADER_LINK_MS : MAX_LINK_MS,
+    hasManySwarms ? intervalMs + 2000 : 0,
+  )
   limit('ms until the room was complete', run.completeMs, maxLinkMs)
   limit('ms until a lost link returned', run.repairMs, maxLinkMs)
   return { run, violations }

@@ -21,6 +21,8 @@ export type Message = {
   readonly to_peer_id?: string
   readonly event?: string
   readonly interval?: number
+  /** No simulated page is a seeder, so this counts all pages of the swarm. */
+  readonly incomplete?: number
   readonly offers?: readonly { readonly offer_id: string; readonly offer: object }[]
   readonly offer_id?: string
   readonly offer?: object
@@ -121,7 +123,8 @@ export class UniformTracker implements Tracker {
       if (to_peer_id !== undefined) return socketsById.get(to_peer_id)!(message)
       if (!socketsById.has(peer_id)) ids.push(peer_id)
       socketsById.set(peer_id, receive)
-      receive({ info_hash, interval: Math.min(Math.max(10, ids.length), MAX_WEB_INTERVAL_SECONDS) })
+      const interval = Math.min(Math.max(10, ids.length), MAX_WEB_INTERVAL_SECONDS)
+      receive({ info_hash, interval, incomplete: ids.length })
       const chosen = new Set([peer_id])
       while (chosen.size < Math.min(offers.length + 1, ids.length)) chosen.add(this.random.pick(ids))
       for (const [i, id] of [...chosen].slice(1).entries())

@@ -16,6 +16,8 @@ export class Meetings {
   private readonly timesMs: number[] = []
   /** The ID of the last offer that was forwarded for the peer. */
   lastOfferId = ''
+  /** True once the peer has sent an offer. p2p-media-loader 5 joins without any. */
+  hasOffered = false
   /** True once the peer has sent an offer twice, as Trystero does until it gets an answer. */
   repeatsOffers = false
   /** Until this time, a second recipient of the last offer would answer in vain. */

@@ -47,16 +47,17 @@ export class SignalRouter {
 
   /**
    * Forwards the offers of an announce to the recipients that the announcer has just selected, except for a
-   * repeated offer whose recipient may still answer. `isJoin` is true for a peer's first announce here.
+   * repeated offer whose recipient may still answer.
    */
-  forwardOffers(announce: Announce, offers: readonly Offer[], isJoin: boolean, nowMs: number): void {
+  forwardOffers(announce: Announce, offers: readonly Offer[], nowMs: number): void {
     const { counts, registry, announcer } = this.options
-    const isRoom = announcer.browserCount <= MAX_ROOM_SIZE
-    // A page joins at all its replicas at once, and they order a room alike. They therefore divide it, except
-    // for Trystero's only offer. Later announces reach everyone, in case one of those replicas has failed.
-    const isDivided = isRoom && isJoin && offers.length > 1
-    const recipients = isDivided ? announcer.ownShareOfRecipients(announce.peerId) : announcer.recipients
     const sender = registry.get(announce.infoHash + announce.peerId)
+    const isRoom = announcer.browserCount <= MAX_ROOM_SIZE
+    // A page sends its first offers to all its replicas at once, and they order a room alike. They therefore
+    // divide it, except for Trystero's only offer. Later offers reach everyone, in case a replica has failed.
+    const isDivided = isRoom && sender?.meetings.hasOffered === false && offers.length > 1
+    const recipients = isDivided ? announcer.ownShareOfRecipients(announce.peerId) : announcer.recipients
+    if (sender !== undefined && offers.length > 0) sender.meetings.hasOffered = true
     if (sender !== undefined && offers.length === 1) {
       const { meetings } = sender
       const isRepeat = offers[0]!.id === meetings.lastOfferId
