@@ -419,6 +419,17 @@ test('at most two transfers run concurrently', async () => {
   )
 })
 
+test('a retry that waits for two other transfers does not count as a broken stream', async () => {
+  const { senderLog } = await fixtureWithQueuedSnapshot(makeDistinctChunks(1, 10))
+  const schedule = new SendSchedule()
+  for (const to of [2, 3, 4]) schedule.schedule(to, senderLog.snapshot!, new Uint8Array())
+  schedule.recordFailure(schedule.startDueTransfers(0)[0]!, false, 'the connection broke', 0)
+  assert.equal(schedule.isStreamBroken(2), true)
+  schedule.startDueTransfers(0)
+  assert.deepEqual(schedule.startDueTransfers(60_000), [])
+  assert.equal(schedule.isStreamBroken(2), false)
+})
+
 test('the entries after a snapshot that is being sent stay in the log, up to a size limit', async () => {
   const log = await memoryLog()
   const w = await startReplica(log, { snapshotLogBytes: 4000 })

@@ -218,20 +218,26 @@ export class SendSchedule {
     return this.transferByMemberId.get(s.to) === s
   }
 
-  /** Returns true if the transfer to a member waits for a retry, because its stream has broken. */
+  /**
+   * Returns true if the transfer to a member waits for a retry, because its stream has broken. A wait for
+   * other transfers does not count, because it can last long after the link's repair.
+   */
   isStreamBroken(to: number): boolean {
     const transfer = this.transferByMemberId.get(to)
-    return transfer?.state === 'waiting' && transfer.failedAttemptCount > 0
+    return transfer?.state === 'waiting' && transfer.failedAttemptCount > 0 && !this.isAtConcurrencyLimit
+  }
+
+  private get isAtConcurrencyLimit(): boolean {
+    let moving = 0
+    for (const s of this.transferByMemberId.values()) if (s.state !== 'waiting') moving++
+    return moving >= MAX_CONCURRENT_SENDS
   }
 
   /** Returns the transfers to start now and marks them as running. */
   startDueTransfers(nowMs: number): OutgoingSnapshot[] {
-    let moving = 0
-    for (const s of this.transferByMemberId.values()) if (s.state !== 'waiting') moving++
     const started: OutgoingSnapshot[] = []
     for (const s of this.transferByMemberId.values()) {
-      if (moving >= MAX_CONCURRENT_SENDS || s.state !== 'waiting' || s.nextAttemptAtMs > nowMs) continue
-      moving++
+      if (s.state !== 'waiting' || s.nextAttemptAtMs > nowMs || this.isAtConcurrencyLimit) continue
       s.state = 'moving'
       s.bytes = 0
       s.bytesInCurrentAttempt = 0
@@ -243,11 +249,9 @@ export class SendSchedule {
 
   nextDueMs(): number {
     let dueMs = Number.POSITIVE_INFINITY
-    let moving = 0
     for (const s of this.transferByMemberId.values())
       if (s.state === 'waiting') dueMs = Math.min(dueMs, s.nextAttemptAtMs)
-      else moving++
-    return moving >= MAX_CONCURRENT_SENDS ? Number.POSITIVE_INFINITY : dueMs
+    return this.isAtConcurrencyLimit ? Number.POSITIVE_INFINITY : dueMs
   }
 
   /** Records progress. `isNew` is false for a part that the receiver has from an earlier attempt. */
