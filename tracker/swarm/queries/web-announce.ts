@@ -171,12 +171,16 @@ export class WebAnnouncer extends Announcer {
   /**
    * Returns the last announce's recipients, without those that its client reaches through another replica. Of
    * the replicas that two pages share, one serves both directions, so it sees when their offers would cross.
+   *
+   * A client that has reconnected is still listed at its old replica, which gets none of its offers. So a
+   * recipient is left only to a reachable replica, and only if it also has a socket at this one.
    */
-  ownShareOfRecipients(clientPeerId: string): OfferRecipient[] {
+  ownShareOfRecipients(clientPeerId: string, isReachable: (member: number) => boolean): OfferRecipient[] {
     const clientId = pageIdOf(clientPeerId)
+    const ownBit = this.localReplicaOwnerBit
     return this.recipients.filter(({ pageId, ownerMask }) => {
       const bit = chooseOwnerBit(ownerMask & this.clientOwnerMask, pageId ^ clientId)
-      return this.otherMembersOf(bit).length === 0
+      return (ownerMask & ownBit) === 0 || !this.otherMembersOf(bit).some(isReachable)
     })
   }
 

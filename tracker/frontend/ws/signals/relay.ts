@@ -59,9 +59,13 @@ export class SignalRelay {
     this.reachableMembers = new Set(members)
   }
 
+  isReachable(member: number): boolean {
+    return this.reachableMembers.has(member)
+  }
+
   /** Queues a signal until the next `flush`. Returns false if the member is unreachable. */
   tryAdd(member: number, { type, infoHash, from, to, offerId, message }: Signal): boolean {
-    if (!this.reachableMembers.has(member)) return false
+    if (!this.isReachable(member)) return false
     const fields = JSON.stringify([type, infoHash, from, to, offerId])
     const body = `${this.bodiesByMember.get(member) ?? ''}${fields}\n${message}\n`
     this.bodiesByMember.set(member, body)

@@ -94,6 +94,29 @@ test("the recipient's other replicas hear of an offer, and hold back one that wo
   assert.equal(ann.takeReceived().length, 1)
 })
 
+test('a page that has reconnected leaves no first offers to the replica of its dead socket', (t) => {
+  const w = replicaOfCluster(t)
+  for (const name of ['ann', 'bob', 'cleo', 'dora']) w.addRemotePeer(name)
+  w.announce(new FakeClient(), 'ann', FIVE_OFFERS)
+  assert.equal(takeRelayed(w).length, 3)
+})
+
+test('first offers leave a share of the room only to a replica that is reachable', (t) => {
+  const reachedCounts = [[OTHER_MEMBER_ID], []].map((reachableMembers) => {
+    const w = replicaOfCluster(t)
+    w.relay.setReachableMembers(reachableMembers)
+    for (let i = 0; i < 9; i++) {
+      w.announce(new FakeClient(), `other${i}`)
+      w.addRemotePeer(`other${i}`)
+    }
+    w.addRemotePeer('ann')
+    w.announce(new FakeClient(), 'ann', offers(...'123456789'))
+    return w.counts.offersDelivered
+  })
+  assert.ok(reachedCounts[0]! < 9, 'the replicas divide the room')
+  assert.equal(reachedCounts[1], 9)
+})
+
 test("an offer uses the recipient's socket on its own replica only if that has the first one's address", (t) => {
   const deliver = (address: string, isFirstReachable = true) => {
     const w = replicaOfCluster(t)

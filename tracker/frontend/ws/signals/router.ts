@@ -50,13 +50,15 @@ export class SignalRouter {
    * repeated offer whose recipient may still answer.
    */
   forwardOffers(announce: Announce, offers: readonly Offer[], nowMs: number): void {
-    const { counts, registry, announcer } = this.options
+    const { counts, registry, announcer, relay } = this.options
     const sender = registry.get(announce.infoHash + announce.peerId)
     const isRoom = announcer.browserCount <= MAX_ROOM_SIZE
     // A page sends its first offers to all its replicas at once, and they order a room alike. They therefore
     // divide it, except for Trystero's only offer. Later offers reach everyone, in case a replica has failed.
     const isDivided = isRoom && sender?.meetings.hasOffered === false && offers.length > 1
-    const recipients = isDivided ? announcer.ownShareOfRecipients(announce.peerId) : announcer.recipients
+    const recipients = isDivided
+      ? announcer.ownShareOfRecipients(announce.peerId, (member) => relay.isReachable(member))
+      : announcer.recipients
     if (sender !== undefined && offers.length > 0) sender.meetings.hasOffered = true
     if (sender !== undefined && offers.length === 1) {
       const { meetings } = sender
