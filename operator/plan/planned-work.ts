@@ -28,8 +28,10 @@ export function findPlannedSinceTimes(
   // While the StatefulSet is being recreated, only the status knows the replicas that have no pod yet.
   const size = statefulSet?.replicas ?? status?.members?.length ?? 0
   const keptSize = spec.hibernated ? 0 : (statefulSet?.replicasWhenNotHibernated ?? Number.POSITIVE_INFINITY)
+  // A hibernation is one piece of work, so a replica that has stopped keeps its time until all have.
+  const stoppingSize = size === 0 && pods.length > 0 ? (status?.members?.length ?? 0) : 0
   const planned = new Map<number, number>()
-  for (let i = 0; i < Math.max(size, ...pods.map(({ ordinal }) => ordinal + 1)); i++) {
+  for (let i = 0; i < Math.max(size, stoppingSize, ...pods.map(({ ordinal }) => ordinal + 1)); i++) {
     const pod = pods.find(({ ordinal }) => ordinal === i)
     const before = status?.members?.find(({ name }) => name === replicaPodName(metadata.name, i))
     const isLeaving = i >= Math.max(size, keptSize)
