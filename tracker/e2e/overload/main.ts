@@ -65,7 +65,7 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
       // The earlier faults are repeated too, so that no fault finds the replica fresher than in the first run.
       const triggers = cases.slice(0, cases.findLastIndex(isUndecided) + 1).map(({ trigger }) => trigger)
       const rates = await measureNewCluster(join(folder, `${name}-${run}`), protocol, triggers, run)
-      for (const [i, one] of cases.entries()) if (isUndecided(one)) one.runs.push(rates[i]!)
+      for (const [i, ratesOfCase] of rates.entries()) cases[i]!.runs.push(ratesOfCase)
     }
     for (const { fault, runs } of cases)
       await t.test(`${name} recovers after ${fault}`, (t) => {

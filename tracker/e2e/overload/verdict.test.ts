@@ -26,3 +26,10 @@ test('one lucky run does not hide a loss, and one unlucky run is no loss', () =>
 test('a collapse in a single run fails, although the others would make up for it', () => {
   assert.equal(decide(100, 30, 150), 'not recovered after 2')
 })
+
+test('a run after a recovery, which another case has needed, counts only if it collapses', () => {
+  const verdictAfter = (...rates: number[]) =>
+    verdictOf(rates.map((rate) => ({ before: 100, after: [rate] })))
+  assert.equal(verdictAfter(130, 80), 'recovered')
+  assert.equal(verdictAfter(130, 30), 'not recovered')
+})

@@ -22,8 +22,12 @@ export function ratiosOf(runs: readonly Rates[]): number[] {
 /** Returns whether the rate is back in some window, or `undecided` if that takes another run to tell. */
 export function verdictOf(runs: readonly Rates[]): 'recovered' | 'not recovered' | 'undecided' {
   if (runs.some(({ before, after }) => Math.max(...after) < COLLAPSE_RATIO * before)) return 'not recovered'
-  const runsLeft = MAX_RUN_COUNT - runs.length
-  const margin = (FIRST_RUN_MARGIN * runsLeft) / (MAX_RUN_COUNT - 1)
-  if (ratiosOf(runs).some((ratio) => ratio >= MIN_RATE_RATIO + margin)) return 'recovered'
-  return runsLeft > 0 ? 'undecided' : 'not recovered'
+  // Other cases may need more runs. Only a collapse in those changes the verdict.
+  if (runs.some((_, i) => showsRecovery(runs.slice(0, i + 1)))) return 'recovered'
+  return runs.length < MAX_RUN_COUNT ? 'undecided' : 'not recovered'
+}
+
+function showsRecovery(runs: readonly Rates[]): boolean {
+  const margin = (FIRST_RUN_MARGIN * (MAX_RUN_COUNT - runs.length)) / (MAX_RUN_COUNT - 1)
+  return ratiosOf(runs).some((ratio) => ratio >= MIN_RATE_RATIO + margin)
 }
