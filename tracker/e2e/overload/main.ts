@@ -62,7 +62,7 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
     }))
     const isUndecided = ({ runs }: { runs: Rates[] }): boolean => verdictOf(runs) === 'undecided'
     for (let run = 1; cases.some(isUndecided); run++) {
-      // The earlier faults are repeated too, so that no fault finds the replica fresher than in the first run.
+      // Earlier faults are repeated too, so that no fault finds the replica fresher than in the first run.
       const triggers = cases.slice(0, cases.findLastIndex(isUndecided) + 1).map(({ trigger }) => trigger)
       const rates = await measureNewCluster(join(folder, `${name}-${run}`), protocol, triggers, run)
       for (const [i, ratesOfCase] of rates.entries()) cases[i]!.runs.push(ratesOfCase)

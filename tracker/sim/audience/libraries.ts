@@ -194,7 +194,7 @@ export abstract class Peer {
   }
 }
 
-/** The client of `bittorrent-tracker`. Each announce has five new offers, and each response restarts the timer. */
+/** The client of `bittorrent-tracker`. An announce has five new offers. A response restarts the timer. */
 class BitTorrentTrackerPeer extends Peer {
   private readonly timersBySocket = new Map<number, Timer>()
 
@@ -225,8 +225,8 @@ class BitTorrentTrackerPeer extends Peer {
 }
 
 /**
- * p2p-media-loader 5 joins without offers, and then has one for each other page that the tracker counts, up to
- * five. It raises an interval to 20 s, and restarts its timer only if the interval changes.
+ * p2p-media-loader 5 joins without offers, and then has one for each other page that the tracker counts, up
+ * to five. It raises an interval to 20 s, and restarts its timer only if the interval changes.
  */
 class MediaLoaderPeer extends Peer {
   private readonly trackersBySocket = new Map<
