@@ -85,6 +85,29 @@ test("a follower is served when the leader's snapshot keeps breaking, although p
   assert.ok(trace.eventCountsByKind.has('installed'))
 })
 
+test('leadership does not circulate when the snapshot of every leader breaks at one follower', async (t) => {
+  const cluster = await startCluster(3, 1, {
+    snapshotLogBytes: 1024,
+    meanClientPauseMs: 500,
+    preferHighest: true,
+  })
+  t.after(() => cluster.destroyRaftGroups())
+  const { clock, connections } = cluster
+  const scenario = new SequenceScenario(cluster, new Random(1), (done) => runUntil(cluster, done))
+  await runUntil(cluster, () => clock.now() > 15_000)
+  const leaders = [scenario.leader]
+  const follower = scenario.leader === 1 ? 2 : 1
+  connections.addLinkFault(
+    scenario.nodes.map((from) => [from, follower] as const),
+    { loses: (type) => type === STREAM_TRACE_TYPE || (type === MSG_APP && clock.now() < 30_000) },
+  )
+  await runUntil(cluster, () => {
+    if (scenario.leader !== leaders.at(-1)) leaders.push(scenario.leader)
+    return clock.now() > 200_000
+  })
+  assert.equal(leaders.length, 3, `the other voter and then the highest ID must lead, but not ${leaders}`)
+})
+
 test('the highest ID leads again after one clean restart, but waits after the second', async (t) => {
   const cluster = await startCluster(3, 1, { preferHighest: true, meanClientPauseMs: 500 })
   t.after(() => cluster.destroyRaftGroups())

@@ -88,6 +88,8 @@ export class LinkRecord {
   private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number }
   /** True if the link has been on time, and then late again, within the latest spell. */
   private hasRelapsed = false
+  /** When this member's snapshot was last broken, unless one has moved or the other end was served since. */
+  private snapshotBrokenAtMs = Number.NEGATIVE_INFINITY
   private spell: Spell | null = null
   /** The end of each recent fault, newest first. */
   private faultsAtMs: number[] = []
@@ -140,7 +142,13 @@ export class LinkRecord {
     const late = judged.filter((channel) => this.isLate(channel, nowMs))
     const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
     const obstacle = isDiskUnfit ? 'disk' : isSnapshotBroken ? 'intermittent' : ''
-    const cause = this.networkCause(late, judged.length, nowMs) || obstacle
+    if (isSnapshotBroken) this.snapshotBrokenAtMs = nowMs
+    else if (isSnapshotMoving || this.lastReport?.isServed) this.snapshotBrokenAtMs = Number.NEGATIVE_INFINITY
+    // Only a leader can try its snapshot again. If a former leader's link looked good, a fault of the
+    // receiver would make the leadership circulate.
+    const isUnproven = nowMs - this.snapshotBrokenAtMs < FAULT_MEMORY_MS
+    const cause =
+      this.networkCause(late, judged.length, nowMs) || obstacle || (isUnproven ? 'intermittent' : '')
     this.nameCause(cause, nowMs)
     if (obstacle || late.some((channel) => this.isUnusable(channel, nowMs))) this.unusableAtMs = nowMs
     else this.usableAtMs = nowMs
