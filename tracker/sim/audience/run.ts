@@ -3,7 +3,7 @@
 import { VirtualClock } from '@skep/testing/sim/clock.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import type { Audience } from './audiences.ts'
-import { Page, type Peer, type World } from './libraries.ts'
+import { type Library, Page, type Peer, type World } from './libraries.ts'
 import { SkepTracker, UniformTracker } from './trackers.ts'
 
 /** A page may always get this many offers in a run. */
@@ -68,10 +68,7 @@ export async function checkAudience(audience: Audience, seed: number, trace?: Wo
   if (run.peers.length > MAX_ROOM_SIZE)
     limit('pages outside the graph of the first', run.peers.length - connectedCount(run.peers[0]!), 0)
   const hasManySwarms = announcesPerRound > MAX_SWARMS_WITH_FAST_REPAIR
-  const maxLinkMs = Math.max(
-    library === 'p2p-media-loader 5' ? MAX_MEDIA_LOADER_LINK_MS : MAX_LINK_MS,
-    hasManySwarms ? intervalMs + 2000 : 0,
-  )
+  const maxLinkMs = Math.max(maxLinkMsOf(library), hasManySwarms ? intervalMs + 2000 : 0)
   limit('ms until the room was complete', run.completeMs, maxLinkMs)
   limit('ms until a lost link returned', run.repairMs, maxLinkMs)
   return { run, violations }
@@ -79,6 +76,10 @@ export async function checkAudience(audience: Audience, seed: number, trace?: Wo
 
 export function mostOffers({ pages }: Run): number {
   return Math.max(...pages.map((page) => page.receivedOfferCount))
+}
+
+function maxLinkMsOf(library: Library): number {
+  return library === 'p2p-media-loader 5' ? MAX_MEDIA_LOADER_LINK_MS : MAX_LINK_MS
 }
 
 /** Lets the pages join and stay. A room that is complete keeps losing one link at a time. */
@@ -107,7 +108,7 @@ function play(audience: Audience, seed: number, world: World): Run {
   const isRoom = peers.length > 1 && peers.length <= MAX_ROOM_SIZE
   const completeMs = isRoom ? msUntilComplete() : 0
   let repairMs = 0
-  while (isRoom && clock.now() < endMs - 2 * MAX_LINK_MS) {
+  while (isRoom && clock.now() < endMs - 2 * maxLinkMsOf(library)) {
     clock.advance(random.below(15_000))
     const [one, other] = random.shuffle([...peers])
     world.trace?.(`${clock.now()} ms  ${one!.page.id} loses its link to ${other!.page.id}`)
