@@ -327,3 +327,15 @@ test('the first candidate is the one with the fewest faults, and distant ones ge
   await run(c, 4000)
   assert.deepEqual([...candidates], [1])
 })
+
+test('a transfer to a distant voter has time for a retransmission', async () => {
+  const c = await start(3, { preferHighest: true })
+  let appendDelayMs = 0
+  c.extraDelayMsOf = (frame) => 110 + (isAppendTo(1, frame) ? appendDelayMs : 0)
+  await run(c, 3000)
+  appendDelayMs = 1100
+  await run(c, 200, 3)
+  void request(c, 1, 'drain')
+  const events = await run(c, 3000)
+  assert.deepEqual([events['transfer failed'], c.leader?.id], [undefined, 1])
+})

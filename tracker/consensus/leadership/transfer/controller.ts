@@ -227,11 +227,12 @@ export class LeadershipTransfers {
 
   private begin(handover: Omit<Handover, 'term'>, nowMs: number): Promise<string> {
     const { targetId, reason } = handover
-    const { events, candidacy, diskStallHandler, peers, options, term } = this.member
+    const { events, candidacy, diskStallHandler, links, peers, options, term } = this.member
     const { timeoutMs } = candidacy.electionTimer
     // Changes wait while the target catches up, which takes a few round trips and writes.
     const writeMs = diskStallHandler.writeTimer.writeTimeMs(nowMs)
-    const pauseMs = Math.min(timeoutMs, timeUnitMs(options.keepaliveMs) + 3 * writeMs)
+    const roundTripMs = links.recordOf(targetId)?.pathRoundTripMs ?? 0
+    const pauseMs = Math.min(timeoutMs, timeUnitMs(options.keepaliveMs) + 3 * (roundTripMs + writeMs))
     // A restarted member ignores TimeoutNow for its own election timeout (leadership/election/candidacy.ts).
     const ignoresForMs = MAX_MISSED_KEEPALIVES * (peers.keepalivesMs.get(targetId) ?? options.keepaliveMs)
     const startAtMs = Math.max(nowMs, (peers.restartedAtMs.get(targetId) ?? -Infinity) + ignoresForMs)
