@@ -103,7 +103,8 @@ const SLOW_LEADER_MS = 18_000
  * knows it. Returns null during an election.
  */
 export function slowLeaderOf(v: PlannerView): string | null {
-  const staying = v.observed.pods.filter((pod) => !pod.isTerminating)
+  const isStarting = (pod: ObservedPod): boolean => !pod.isReady && v.plannedSinceMs.has(pod.ordinal)
+  const staying = v.observed.pods.filter((pod) => !pod.isTerminating && !isStarting(pod))
   const [latest] = v.observed.members
     .filter((m) => staying.some(({ uid }) => uid === m.podUid))
     .filter((m) => m.reportAgeMs <= SLOW_LEADER_MS && m.report?.clusterID === v.clusterID)
