@@ -272,7 +272,7 @@ export class SendSchedule {
    * gone.
    */
   recordFailure(s: OutgoingSnapshot, final: boolean, error: string, nowMs: number): boolean {
-    // The member serves nobody until it has the snapshot, and the transport has its own backoff for dialing.
+    // The member serves no client without the snapshot, and the transport has its own backoff for dialing.
     const failures = final ? (this.backoffByMemberId.get(s.to)?.failures ?? 0) + 1 : 1
     const untilMs = nowMs + backoffMs(RETRY_BACKOFF, failures - 1)
     this.backoffByMemberId.set(s.to, { failures, untilMs, lastError: error })
