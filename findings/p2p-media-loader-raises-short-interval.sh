@@ -2,7 +2,7 @@
 # p2p-media-loader-core 5.1.0: its tracker client waits 20 s between announces if the tracker asks for less. Its
 # `started` carries no offers, and it announces again at once if the response counts another peer.
 #
-# Expected: one announce per interval, as from version 2.3.1. A tracker that expects the next announce after 10 s
+# Expected: one announce per interval, as in version 2.3.1. A tracker that expects the next announce after 10 s
 # takes a live page for a silent one. Output:
 #   0 s: event started, numwant 0
 #   0 s: event undefined, numwant 0
