@@ -41,12 +41,9 @@ class Members {
       voterIds: () => ids.filter((other) => !integersOption(start, 'learners').includes(other)),
       otherMemberIds: () => ids.filter((other) => other !== id),
       term: () => 1,
-      isServed: () => true,
-      snapshotSenderId: () =>
-        this.faults.some(({ command, args }) => command === 'snapshot' && args[0] === `${id}`) ? 1 : 0,
-      isSnapshotBroken: (to) =>
-        id === 1 &&
-        this.faults.some(({ command, args }) => command === 'broken-snapshot' && args[0] === `${to}`),
+      isServed: () => !this.hasFault('unserved', id),
+      snapshotSenderId: () => (this.hasFault('snapshot', id) ? 1 : 0),
+      isSnapshotBroken: (to) => id === 1 && this.hasFault('broken-snapshot', to),
       sendProbe: (to, channel, body) => this.send(id, to, channel, body),
       onChange: () => {},
     })
@@ -59,10 +56,7 @@ class Members {
       this.nowMs += stepMs
       for (const id of this.ids) {
         const [monitor, nowMs] = this.at(id)
-        const isDiskUnfit = faults.some(
-          ({ command, args }) => command === 'unfit-disk' && args[0] === `${id}`,
-        )
-        monitor.update(nowMs, isDiskUnfit)
+        monitor.update(nowMs, this.hasFault('unfit-disk', id))
       }
       const due = this.inFlight.filter(({ atMs }) => atMs <= this.nowMs)
       this.inFlight = this.inFlight.filter(({ atMs }) => atMs > this.nowMs)
@@ -71,6 +65,10 @@ class Members {
         monitor.receive(from, body, nowMs)
       }
     }
+  }
+
+  private hasFault(name: string, id: number): boolean {
+    return this.faults.some(({ command, args }) => command === name && args[0] === `${id}`)
   }
 
   private send(from: number, to: number, channel: Channel, body: Uint8Array): void {
