@@ -7,7 +7,7 @@ import type { ObservedCluster, ObservedPod } from '../api/observed.ts'
 import type { ReconcileStep } from '../api/steps.ts'
 import type { Condition, TrackerClusterStatus } from '../api/types.ts'
 import { parseTimestampMs } from '../api/units.ts'
-import { type PlannerView, POD_RESTART_DEADLINE_MS } from './view.ts'
+import { type PlannerView, POD_RESTART_DEADLINE_MS, votersOf } from './view.ts'
 
 /** Time that a pod with a node gets to attach its volume and pull its image. */
 const POD_SETUP_DEADLINE_MS = 300_000
@@ -28,10 +28,8 @@ export function findPlannedSinceTimes(
   // While the StatefulSet is being recreated, only the status knows the replicas that have no pod yet.
   const size = statefulSet?.replicas ?? status?.members?.length ?? 0
   const keptSize = spec.hibernated ? 0 : (statefulSet?.replicasWhenNotHibernated ?? Number.POSITIVE_INFINITY)
-  // A hibernation is one piece of work, so a replica that has stopped keeps its time until all have.
-  const stoppingSize = size === 0 && pods.length > 0 ? (status?.members?.length ?? 0) : 0
   const planned = new Map<number, number>()
-  for (let i = 0; i < Math.max(size, stoppingSize, ...pods.map(({ ordinal }) => ordinal + 1)); i++) {
+  for (let i = 0; i < Math.max(size, ...pods.map(({ ordinal }) => ordinal + 1)); i++) {
     const pod = pods.find(({ ordinal }) => ordinal === i)
     const before = status?.members?.find(({ name }) => name === replicaPodName(metadata.name, i))
     const isLeaving = i >= Math.max(size, keptSize)
@@ -111,12 +109,19 @@ export function isOutagePlanned({
 }: PlannerView): boolean {
   const wasStopped = isStopped(status) || readinessOf(status)?.reason === 'Forming'
   if (plannedSinceMs.size === 0) return wasStopped && (observed.statefulSet?.replicas ?? 0) === 0
-  // If a hibernation ends at once, the cluster may serve for a moment before the old pods have stopped.
-  const size = observed.statefulSet?.replicas ?? 0
-  const beganTogether = plannedSinceMs.size === size && new Set(plannedSinceMs.values()).size === 1
-  const restartsAll = beganTogether && 2 * observed.pods.filter((p) => p.isReady).length <= size
-  const needsRestartedVoters = wasStopped || restartsAll || status.voters === 1
-  return needsRestartedVoters && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
+  return (wasStopped || status.voters === 1) && unreachableSinceMs.keys().every((i) => plannedSinceMs.has(i))
+}
+
+/**
+ * True if the leader's quorum depends on voters that the operator is stopping or starting. If a hibernation
+ * ends at once, the old pods serve for a moment, which must not count as the end of the resume.
+ */
+export function isQuorumRestarting(v: PlannerView): boolean {
+  const size = v.observed.statefulSet?.replicas ?? Number.POSITIVE_INFINITY
+  const staying = v.observed.pods.filter((p) => p.isReady && !p.isTerminating && p.ordinal < size)
+  const voters = votersOf(v)
+  const stayingCount = voters.filter((m) => staying.some((p) => p.ordinal === m.podOrdinal)).length
+  return voters.length > 0 && 2 * stayingCount <= voters.length && isRiskPlanned(v)
 }
 
 function isStopped(status: TrackerClusterStatus): boolean {
