@@ -88,7 +88,7 @@ export class LinkRecord {
   private lastSeenCause: { readonly cause: LinkCause | ''; readonly sinceMs: number }
   /** True if the link has been on time, and then late again, within the latest spell. */
   private hasRelapsed = false
-  /** When this member's snapshot was last broken, unless the link has been proven or excused since. */
+  /** When this member's snapshot was last broken, unless one has moved or the other end was served since. */
   private snapshotBrokenAtMs = Number.NEGATIVE_INFINITY
   private spell: Spell | null = null
   /** The end of each recent fault, newest first. */
@@ -142,10 +142,10 @@ export class LinkRecord {
     const late = judged.filter((channel) => this.isLate(channel, nowMs))
     const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
     const obstacle = isDiskUnfit ? 'disk' : isSnapshotBroken ? 'intermittent' : ''
-    // A clean stop breaks the stream too, and says nothing about the link.
-    const { isStopping, isServed } = this.lastReport ?? {}
-    if (isSnapshotBroken && !isStopping) this.snapshotBrokenAtMs = nowMs
-    else if (isSnapshotMoving || isServed || isStopping) this.snapshotBrokenAtMs = Number.NEGATIVE_INFINITY
+    // A clean stop breaks the stream too, until the first retry reaches the new process.
+    const isRestarting = this.lastReport?.isStopping || nowMs < this.startedAtMs + SETTLED_AFTER * this.unitMs
+    if (isSnapshotBroken && !isRestarting) this.snapshotBrokenAtMs = nowMs
+    else if (isSnapshotMoving || this.lastReport?.isServed) this.snapshotBrokenAtMs = Number.NEGATIVE_INFINITY
     // Only a leader can try its snapshot again. If a former leader's link looked good, a fault of the
     // receiver would make the leadership circulate.
     const isUnproven = nowMs - this.snapshotBrokenAtMs < FAULT_MEMORY_MS
