@@ -16,7 +16,7 @@ import { whyPodCannotStart } from './lifecycle.ts'
 import { countKnownVoters } from './membership.ts'
 import { maxSchedulableReplicas, multicastReadyCondition } from './multicast.ts'
 import { specNotAppliedCondition } from './overrides.ts'
-import { isOutagePlanned, isQuorumRestarting, isRiskPlanned, readinessOf } from './planned-work.ts'
+import { isOutagePlanned, isResuming, isRiskPlanned, readinessOf } from './planned-work.ts'
 import { restoreCondition } from './restore.ts'
 import { stalledConditionOfShards, worstConditionOfShards } from './shards-status.ts'
 import { storageSizeOf } from './storage.ts'
@@ -131,7 +131,7 @@ function readyCondition(v: PlannerView, { outage, message }: ClusterHealth, form
   if (v.spec.hibernated && !v.spec.paused)
     return conditionState('False', 'Hibernating', 'the replicas are stopping: spec.hibernated is set')
   const leader = v.leader?.podName ?? slowLeaderOf(v)
-  if (formed && isOutagePlanned(v) && (readyCount === 0 || leader === null || isQuorumRestarting(v)))
+  if (formed && isOutagePlanned(v) && (readyCount === 0 || leader === null || isResuming(v)))
     return conditionState('False', 'Restarting', 'waiting for the voters to start')
   if (formed && v.leader !== null && readyCount === 0 && outage?.reason !== 'CommitsStalled')
     return conditionState(

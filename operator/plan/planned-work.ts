@@ -113,15 +113,17 @@ export function isOutagePlanned({
 }
 
 /**
- * True if the leader's quorum depends on voters that the operator is stopping or starting. If a hibernation
- * ends at once, the old pods serve for a moment, which must not count as the end of the resume.
+ * True if a stopped cluster has no leader yet whose quorum is ready and will stay. If a hibernation ends at
+ * once, the old pods serve for a moment, which must not count as the end of the resume.
  */
-export function isQuorumRestarting(v: PlannerView): boolean {
+export function isResuming(v: PlannerView): boolean {
+  if (!isStopped(v.status)) return false
+  if (v.leader === null) return true
   const size = v.observed.statefulSet?.replicas ?? Number.POSITIVE_INFINITY
   const staying = v.observed.pods.filter((p) => p.isReady && !p.isTerminating && p.ordinal < size)
   const voters = votersOf(v)
   const stayingCount = voters.filter((m) => staying.some((p) => p.ordinal === m.podOrdinal)).length
-  return voters.length > 0 && 2 * stayingCount <= voters.length && isRiskPlanned(v)
+  return 2 * stayingCount <= voters.length && isRiskPlanned(v)
 }
 
 function isStopped(status: TrackerClusterStatus): boolean {
