@@ -21,6 +21,7 @@ const FAULT_MS = 4000
 const MAX_RECOVERY_MS = 5000
 /** The time over which a rate is measured. */
 const WINDOW_MS = 3000
+const START_TIME_COUNT = 7
 
 type Scene = { readonly cluster: Replicas; readonly replica: Replica; readonly load: Load }
 /** Injects a fault, and resolves when it has ended. */
@@ -61,7 +62,7 @@ for (const [name, protocol] of Object.entries(PROTOCOLS))
       runs: [] as Rates[],
     }))
     const isUndecided = ({ runs }: { runs: Rates[] }): boolean => verdictOf(runs) === 'undecided'
-    for (let run = 1; cases.some(isUndecided); run++) {
+    for (let run = 0; cases.some(isUndecided); run++) {
       // Earlier faults are repeated too, so that no fault finds the replica fresher than in the first run.
       const triggers = cases.slice(0, cases.findLastIndex(isUndecided) + 1).map(({ trigger }) => trigger)
       const rates = await measureNewCluster(join(folder, `${name}-${run}`), protocol, triggers, run)
@@ -96,8 +97,8 @@ async function measureNewCluster(
   // Code that V8 has not optimized yet would make the first rate too low.
   await sleep(WINDOW_MS)
   using limit = new CpuLimit(replica.program.pid, CORES)
-  // V8 compiles more code at certain numbers of requests, so each run begins its faults at another time.
-  await sleep((3 + run) * WINDOW_MS)
+  // V8 compiles more code at certain numbers of requests, so the runs begin their faults at different times.
+  await sleep((4 + (run % START_TIME_COUNT)) * WINDOW_MS)
   assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
   const rates: Rates[] = []
   for (const trigger of triggers) {

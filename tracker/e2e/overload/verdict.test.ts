@@ -14,13 +14,13 @@ function decide(...rates: number[]): string {
 
 test('a clear recovery needs fewer runs than a narrow one', () => {
   assert.equal(decide(130), 'recovered after 1')
-  assert.equal(decide(101), 'recovered after 5')
-  assert.equal(decide(91), 'recovered after 7')
+  assert.equal(decide(101), 'recovered after 4')
+  assert.equal(decide(91), 'recovered after 17')
 })
 
 test('one lucky run does not hide a loss, and one unlucky run is no loss', () => {
-  assert.equal(decide(110, 85), 'not recovered after 7')
-  assert.equal(decide(75, 100), 'recovered after 6')
+  assert.equal(decide(110, 85), 'not recovered after 20')
+  assert.equal(decide(75, 100), 'recovered after 7')
 })
 
 test('a collapse in a single run fails, although the others would make up for it', () => {

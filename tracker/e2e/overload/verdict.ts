@@ -6,7 +6,7 @@
 const MIN_RATE_RATIO = 0.9
 /** Chance does not explain a run below this, so other runs cannot make up for it. */
 const COLLAPSE_RATIO = 0.5
-const MAX_RUN_COUNT = 7
+const MAX_RUN_COUNT = 20
 /** By how much the first run must exceed the minimum to be the last. It shrinks to 0 for the last run. */
 const FIRST_RUN_MARGIN = 0.3
 
@@ -28,6 +28,8 @@ export function verdictOf(runs: readonly Rates[]): 'recovered' | 'not recovered'
 }
 
 function showsRecovery(runs: readonly Rates[]): boolean {
-  const margin = (FIRST_RUN_MARGIN * (MAX_RUN_COUNT - runs.length)) / (MAX_RUN_COUNT - 1)
+  // The standard error of a mean falls with the square root of the number of runs.
+  const [error, lastError] = [runs.length ** -0.5, MAX_RUN_COUNT ** -0.5]
+  const margin = (FIRST_RUN_MARGIN * (error - lastError)) / (1 - lastError)
   return ratiosOf(runs).some((ratio) => ratio >= MIN_RATE_RATIO + margin)
 }
