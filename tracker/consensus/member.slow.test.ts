@@ -2,9 +2,9 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { MSG_APP, MSG_TIMEOUT_NOW, messageInfo } from '@skep/raft/message.ts'
+import { MSG_APP, MSG_PRE_VOTE_RESP, MSG_TIMEOUT_NOW, messageInfo } from '@skep/raft/message.ts'
 import { Cluster } from './fixtures/cluster.ts'
-import { BATCH_REJECT_FRAME, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
+import { BATCH_REJECT_FRAME, type Frame, RAFT_MESSAGE_FRAME } from './transport/frames/frame.ts'
 
 const THREE_MEMBER_IDS = [11, 12, 13]
 const FIVE_MEMBER_IDS = [11, 12, 13, 14, 15]
@@ -267,6 +267,24 @@ test('a one-way partition or a paused leader never causes two leases, and the cl
     assert.deepEqual(c.countOutcomes(), { applied: 2 })
     c.assertConsistent()
   }
+})
+
+test('a late pre-vote for the current term does not count for the next one', async () => {
+  const c = await Cluster.of(THREE_MEMBER_IDS)
+  const preVotes: Frame[] = []
+  c.shouldDeliverFrame = (frame) => {
+    const info = frame.kind === RAFT_MESSAGE_FRAME ? messageInfo(frame.body) : null
+    if (info?.type === MSG_PRE_VOTE_RESP && !info.reject) preVotes.push(frame)
+    return true
+  }
+  await waitForLeader(c)
+  const node = c.leader!
+  const { term } = node.member
+  c.partition([13], [11, 12])
+  assert.ok(await c.runUntil(() => node.member.raftStatus.role === 'pre-candidate'))
+  node.receive(preVotes.find(({ to }) => to === 13)!)
+  await c.runFor(100)
+  assert.equal(node.member.term, term)
 })
 
 test('a restarted voter neither votes nor campaigns for one election timeout', async () => {

@@ -359,6 +359,7 @@ export class Member<T> {
     const { nowMs } = this
     if (this.candidacy.ignoresAfterRestart(type, nowMs)) return false
     if (this.candidacy.breaksPromise(type, frame.body, nowMs)) return false
+    if (this.candidacy.isStalePreVote(type, frame.body)) return false
     if (this.diskStallHandler.isHung(nowMs) && frame.term <= this.term) return false
     // A sender in an earlier term gets Raft's response, which may be its only way to learn the current term.
     if (frame.term >= this.term && this.ignoredVoters.ignores(type, frame.from)) return false

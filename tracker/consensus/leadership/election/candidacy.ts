@@ -84,6 +84,15 @@ export class Candidacy {
     return info !== null && info.term > this.promise.term && !info.isTransfer
   }
 
+  /**
+   * Returns true if a message grants a pre-vote for a term that has already begun. The Raft core would count
+   * it for the next term, so a member without a majority could depose that term's leader.
+   */
+  isStalePreVote(type: number, message: Uint8Array): boolean {
+    const info = type === MSG_PRE_VOTE_RESP ? messageInfo(message) : null
+    return info !== null && !info.reject && info.term <= this.term
+  }
+
   /** Returns true if a message of this type must be ignored because the member has just restarted. */
   ignoresAfterRestart(type: number, nowMs: number): boolean {
     if (nowMs >= this.noVotingUntilMs) return false
