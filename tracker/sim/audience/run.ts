@@ -24,6 +24,7 @@ const MAX_SWARMS_WITH_FAST_REPAIR = 6
 const NEWCOMER_MS = 5000
 /** Two runs of a small room differ by this many answers by chance. */
 const CHANCE_ANSWER_COUNT = 3
+const REPEAT_COUNT = 16
 const STEP_MS = 100
 
 export type Run = {
@@ -38,12 +39,7 @@ export type Run = {
 
 /** Returns the run with Skep, and each bound that it has violated. */
 export async function checkAudience(audience: Audience, seed: number, trace?: World['trace']) {
-  const clock = new VirtualClock()
-  await using skep = new SkepTracker(clock, new Random(seed), audience.replicaCount)
-  const run = play(audience, seed, { clock, tracker: skep, peers: new Map(), trace })
-  const tracker = new UniformTracker(new Random(seed))
-  const uniform = play(audience, seed, { clock: new VirtualClock(), tracker, peers: new Map() })
-
+  const { run, uniform, expiredCount, missedAnswers } = await playWithBothTrackers(audience, seed, trace)
   const violations: string[] = []
   const limit = (what: string, value: number, max: number): void => {
     if (value > max) violations.push(`${what}: ${value}, but at most ${max} expected`)
@@ -56,15 +52,20 @@ export async function checkAudience(audience: Audience, seed: number, trace?: Wo
   const hasSleepingHost = library === 'Trystero' && swarmCount === 1 && intervalMs > 60_000
   const maxOffers = Math.max(HARMLESS_OFFER_COUNT, (hasSleepingHost ? 3 : 2) * mostOffers(uniform))
   limit('offers at one page', mostOffers(run), maxOffers)
-  const uniformAnswers = newcomersAnswers(uniform)
-  const maxMissedAnswers = Math.max(CHANCE_ANSWER_COUNT, Math.floor(uniformAnswers / 10))
-  limit('answers that newcomers miss', uniformAnswers - newcomersAnswers(run), maxMissedAnswers)
+  const maxMissedAnswers = Math.max(CHANCE_ANSWER_COUNT, Math.floor(newcomersAnswers(uniform) / 10))
+  if (missedAnswers > maxMissedAnswers && run.peers.length > MAX_ROOM_SIZE) {
+    // Both trackers choose among this many pages at random, so only more runs tell a loss from chance.
+    let mean = 0
+    for (let i = 1; i <= REPEAT_COUNT; i++)
+      mean += (await playWithBothTrackers(audience, seed + i)).missedAnswers / REPEAT_COUNT
+    limit('answers that newcomers miss on average', mean, maxMissedAnswers / Math.sqrt(REPEAT_COUNT))
+  } else limit('answers that newcomers miss', missedAnswers, maxMissedAnswers)
   limit(
     'unanswered offers of one page',
     Math.max(...run.pages.map((page) => page.maxHeldOfferCount)),
     Math.max(MAX_HELD_OFFERS, library === 'Trystero' ? 0 : 5 * announcesPerRound),
   )
-  limit('live pages that expired', skep.counts.expired, 0)
+  limit('live pages that expired', expiredCount, 0)
   if (run.peers.length > MAX_ROOM_SIZE)
     limit('pages outside the graph of the first', run.peers.length - connectedCount(run.peers[0]!), 0)
   const hasManySwarms = announcesPerRound > MAX_SWARMS_WITH_FAST_REPAIR
@@ -80,6 +81,17 @@ export function mostOffers({ pages }: Run): number {
 
 function maxLinkMsOf(library: Library): number {
   return library === 'p2p-media-loader 5' ? MAX_MEDIA_LOADER_LINK_MS : MAX_LINK_MS
+}
+
+/** Plays an audience with Skep, and with a tracker that chooses recipients uniformly. */
+async function playWithBothTrackers(audience: Audience, seed: number, trace?: World['trace']) {
+  const clock = new VirtualClock()
+  await using skep = new SkepTracker(clock, new Random(seed), audience.replicaCount)
+  const run = play(audience, seed, { clock, tracker: skep, peers: new Map(), trace })
+  const tracker = new UniformTracker(new Random(seed))
+  const uniform = play(audience, seed, { clock: new VirtualClock(), tracker, peers: new Map() })
+  const missedAnswers = newcomersAnswers(uniform) - newcomersAnswers(run)
+  return { run, uniform, expiredCount: skep.counts.expired, missedAnswers }
 }
 
 /** Lets the pages join and stay. A room that is complete keeps losing one link at a time. */
