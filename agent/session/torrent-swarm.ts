@@ -262,7 +262,8 @@ export class TorrentSwarm {
   tick(nowMs: number, isDiscoverable: boolean, intervalMs = 0): void {
     const { model, run, isDormant, phase } = this
     const hasChanged = this.activity.update(nowMs, {
-      isRunning: phase !== 'stopped' && !this.waitsForSpace,
+      isRunning: phase !== 'stopped',
+      waitsForSpace: this.waitsForSpace,
       isSeeding:
         (isDormant || run?.isComplete === true) && model.context.network.isUp && this.mayCountSeedingTime,
       isDiscoverable,

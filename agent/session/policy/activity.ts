@@ -8,6 +8,8 @@ type SavedTimes = Pick<TorrentRecord, 'seedingSeconds' | 'idleSeconds' | 'lastAc
 type TransferTotals = Pick<TorrentRecord, 'downloadedBytes' | 'uploadedBytes'>
 export type ActivitySample = TransferTotals & {
   readonly isRunning: boolean
+  /** If true, the time since the last sample is not inactive time. */
+  readonly waitsForSpace?: boolean
   readonly isSeeding: boolean
   /** False if peers cannot find the torrent. The time since the last sample is then not idle time. */
   readonly isDiscoverable: boolean
@@ -48,10 +50,8 @@ export class TorrentActivity {
   }
 
   /** Takes a sample. Returns true if a field of the torrent's status row has changed. */
-  update(
-    nowMs: number,
-    { isRunning, isSeeding, isDiscoverable, downloadedBytes, uploadedBytes, intervalMs = 0 }: ActivitySample,
-  ): boolean {
+  update(nowMs: number, sample: ActivitySample): boolean {
+    const { isRunning, isSeeding, isDiscoverable, downloadedBytes, uploadedBytes, intervalMs = 0 } = sample
     const { seedingSince: sinceBefore } = this
     const idleBefore = this.idleSeconds(this.sampledAtMs ?? nowMs)
     const gapMs = nowMs - (this.sampledAtMs ?? nowMs)
@@ -74,7 +74,7 @@ export class TorrentActivity {
       this.resetIdleTime(nowMs)
     }
     if (!isRunning || hasSwitched || (isSeeding ? hasUploaded : hasDownloaded)) this.inactiveMs = 0
-    else if (!isClockJump) this.inactiveMs += gapMs
+    else if (!isClockJump && !sample.waitsForSpace) this.inactiveMs += gapMs
     this.isStalled &&= this.inactiveMs > 0
     return hasDownloaded || hasUploaded || this.seedingSince !== sinceBefore
   }

@@ -68,6 +68,20 @@ test('the idle time stands still while peers cannot find the torrent', () => {
     assert.equal(activity.idleSeconds(beforeNextSampleMs), 20)
 })
 
+test('a download that takes turns for disk space still becomes inactive', () => {
+  const activity = new TorrentActivity(RECORD_DEFAULTS)
+  const running = {
+    isRunning: true,
+    isSeeding: false,
+    isDiscoverable: true,
+    downloadedBytes: 0,
+    uploadedBytes: 0,
+  }
+  for (const [i, waitsForSpace] of [false, false, true, true, false].entries())
+    activity.update(i * 10_000, { ...running, waitsForSpace })
+  assert.equal(activity.inactiveMs, 20_000)
+})
+
 test('edits trackers by the URL that is announced to, and keeps the tier of a replacement', () => {
   const personal = 'http://a.example/t/0123456789/announce'
   const lists = { tiers: [['http://a.example/announce'], ['udp://b.example:1']], trackers: [personal] }
