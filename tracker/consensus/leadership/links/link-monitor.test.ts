@@ -9,6 +9,13 @@ import { decodeProbe } from './probe.ts'
 
 const STEP_MS = 50
 const HOUR_MS = 3_600_000
+const QUIET_MEMBER = {
+  term: () => 1,
+  isServed: () => true,
+  snapshotSenderId: () => 0,
+  isSnapshotBroken: () => false,
+  onChange: () => {},
+}
 
 /** Returns the delay of a probe in milliseconds, or Infinity if it is lost. */
 type Network = (from: number, channel: Channel, body: Uint8Array) => number
@@ -28,19 +35,16 @@ function startPair(
   const monitors = [1, 2].map(
     (from) =>
       new LinkMonitor({
+        ...QUIET_MEMBER,
         memberId: from,
         keepaliveMs: from === 1 ? keepaliveMs : secondKeepaliveMs,
         voterIds: () => [1, 2],
         otherMemberIds: () => [3 - from],
-        term: () => 1,
-        isServed: () => true,
         snapshotSenderId: () => (from === 2 && state.isSnapshotMoving ? 1 : 0),
-        isSnapshotBroken: () => false,
         sendProbe: (_to, channel, body) => {
           const delayMs = network(from, channel, body)
           if (delayMs < Infinity) inFlight.push({ atMs: nowMs + delayMs, from, body })
         },
-        onChange: () => {},
       }),
   )
   /** Runs for `ms`, and returns what each end has measured. */
@@ -219,6 +223,20 @@ test('the first clean stop is no fault, but the second is', () => {
     run(5000, DOWN)
     assert.equal(run(5000)[0], `good, faults: ${faults}`)
   }
+})
+
+test('no small probe waits on the uplink behind a large one for another member', () => {
+  const bulkFlags: boolean[] = []
+  const monitor = new LinkMonitor({
+    ...QUIET_MEMBER,
+    memberId: 1,
+    keepaliveMs: 1000,
+    voterIds: () => [1, 2, 3],
+    otherMemberIds: () => [2, 3],
+    sendProbe: (_to, channel) => void bulkFlags.push(channel === BULK_CHANNEL),
+  })
+  monitor.update(0, false)
+  assert.deepEqual(bulkFlags, [false, false, false, false, true, true])
 })
 
 test('no probe, however odd, throws or makes the probes of its recipient malformed', async () => {

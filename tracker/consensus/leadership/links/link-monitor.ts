@@ -183,10 +183,11 @@ export class LinkMonitor {
     // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
     // path that loses only jumbo frames would look good until it carried a leader's entries.
     const isAnyLinkFaulty = this.someVoterLink(nowMs, ({ state }) => state !== 'good')
-    for (const record of records) {
-      // After a loss on a long path, TCP sends less than these probes need, so they would keep the link late.
-      const bulkBytes = isAnyLinkFaulty && !record.hasBulkBacklog ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
-      for (const channel of channels) {
+    // The bulk channel comes last, because on a narrow uplink its probes would make the paths look long.
+    for (const channel of channels)
+      for (const record of records) {
+        // After a loss on a long path, TCP sends less than jumbo probes need, so they would keep a link late.
+        const bulkBytes = isAnyLinkFaulty && !record.hasBulkBacklog ? JUMBO_PROBE_BYTES : ETHERNET_PROBE_BYTES
         const probe = { channel, sentAtMs: nowMs, echo: record.echoOn(channel, nowMs) }
         const body = encodeProbe(
           channel === CONTROL_CHANNEL ? { ...probe, report } : probe,
@@ -194,7 +195,6 @@ export class LinkMonitor {
         )
         sendProbe(record.id, channel, body)
       }
-    }
   }
 
   private reportChange({ id, state, cause }: LinkMeasurement): void {

@@ -278,13 +278,15 @@ export class LinkRecord {
 
   /**
    * Names a cause once it has lasted. Packet loss shows the symptoms of the others, each for a short time.
-   * A link that is on time has no cause, even before it is good, unless it has relapsed.
+   * A link that is on time has no cause, even before it is good, unless it has relapsed. A clean stop
+   * needs no time to prove itself.
    */
   private nameCause(cause: LinkCause | '', nowMs: number): void {
     const last = this.lastSeenCause
     if (cause !== last.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
     const duration = cause === 'connection' || cause === 'large packets' ? STUCK_AFTER : FAULT_AFTER
     if (cause === '') this.cause = this.hasRelapsed ? 'intermittent' : ''
+    else if (this.lastReport?.isStopping) this.cause = 'silent'
     else if (last.cause === '') {
       this.cause = 'intermittent'
       this.hasRelapsed = this.spell !== null
