@@ -34,6 +34,7 @@ export class InvariantChecker {
   private readonly nowMs: () => number
   /** Simulated time at which the last fault was injected, in milliseconds since the epoch. */
   lastFaultAtMs = Number.NEGATIVE_INFINITY
+  private lastHibernatedAtMs = Number.NEGATIVE_INFINITY
   /** Time since which no majority of voters has been alive, or null if there is a quorum. */
   private quorumLostSinceMs: number | null = null
   /**
@@ -59,6 +60,7 @@ export class InvariantChecker {
 
   checkTickInvariants(): void {
     const { raftGroup } = this
+    if (this.isHibernated) this.lastHibernatedAtMs = this.nowMs()
     const alive = raftGroup.aliveVoters(this.nowMs()).length
     const enough = alive >= majorityOf(raftGroup.voters().length)
     if (enough) this.quorumLostSinceMs = null
@@ -161,6 +163,8 @@ export class InvariantChecker {
     if (before === undefined || after === before.replicas) return
     this.countOperatorAction('set size')
     if (after > before.replicas || this.isDeletingOrRecovering || this.isHibernated) return
+    // The operator's cache may not show yet that a hibernation has ended.
+    if (after === 0 && this.nowMs() - this.lastHibernatedAtMs < OPERATOR_FAULT_DETECTION_MS) return
     this.checkActionHasQuorum('the StatefulSet shrinks')
     if (after < before.replicas - 1)
       this.reportViolation(`the StatefulSet shrinks from ${before.replicas} to ${after} in one step`)

@@ -217,7 +217,9 @@ export class PlannedScenario extends Scenario {
 
   private waitForCompaction(index: number): Promise<void> {
     const running = this.cluster.nodes.flatMap(({ member }) => member ?? [])
-    return this.waitFor('a compaction', () => running.every(({ firstLogIndex }) => firstLogIndex > index))
+    const isCompacted = (): boolean => running.every(({ firstLogIndex }) => firstLogIndex > index)
+    // This is no step of the operation. Distant clients may need minutes to fill the log twice.
+    return this.waitFor('a compaction', isCompacted, 3 * MAX_STEP_MS)
   }
 
   private async awaitSnapshotAt(node: SimulatedNode): Promise<void> {
