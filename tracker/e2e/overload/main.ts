@@ -107,7 +107,7 @@ async function measureNewCluster(
     await trigger({ cluster, replica, load })
     const [endedAtMs, windowsEnded] = [performance.now(), sleep(MAX_RECOVERY_MS + WINDOW_MS)]
     // A slow disk or an election can make the replica the leader, which has more work than it had before.
-    if ((await cluster.leader()) === replica) await cluster.transferLeadershipTo(cluster.all[1]!)
+    if ((await cluster.waitForLeader()) === replica) await cluster.transferLeadershipTo(cluster.all[1]!)
     await windowsEnded
     // The first second has the responses that the fault has delayed. Single windows differ by chance.
     const after = [2000, 3000, 4000, MAX_RECOVERY_MS].map((ms) => load.rateOf(endedAtMs + ms, WINDOW_MS))
