@@ -106,6 +106,9 @@ function truncateEventMessage(text: string): string {
     : `${text.slice(0, MAX_EVENT_MESSAGE_BYTES / 4 - 3)}...`
 }
 
+/** A controller retries after a write conflict, which the operator's own patch of a new claim can cause. */
+const CONFLICT_MESSAGE = 'the object has been modified'
+
 /** Implements `KubernetesApi.readCreationError`. The controllers report such errors only as Events. */
 export async function readCreationError(kube: KubeRequester, { metadata }: KubeObject): Promise<string> {
   const query = new URLSearchParams({ fieldSelector: `regarding.uid=${metadata.uid}` })
@@ -115,7 +118,7 @@ export async function readCreationError(kube: KubeRequester, { metadata }: KubeO
     Date.parse(event.series?.lastObservedTime ?? event.deprecatedLastTimestamp ?? event.eventTime ?? '')
   const latest = (reason: RegExp): KubeEvent | undefined =>
     (list as { items: KubeEvent[] }).items
-      .filter((event) => reason.test(event.reason ?? ''))
+      .filter((event) => reason.test(event.reason ?? '') && !event.note?.includes(CONFLICT_MESSAGE))
       .sort((a, b) => timeMsOf(b) - timeMsOf(a))[0]
   const [failed, succeeded] = [
     latest(/^(FailedCreate|FailedBinding|ProvisioningFailed)$/),
