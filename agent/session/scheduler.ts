@@ -52,6 +52,7 @@ export class TorrentScheduler {
       const isDiscoverable = this.isDiscoverable(entry, dhtNodes)
       entry.swarm.tick(nowMs, isDiscoverable, roundMs)
       entry.swarm.activity.isStalled =
+        !entry.swarm.waitsForSpace &&
         entry.swarm.activity.inactiveMs >= settingsStore.settings.queue.stalledAfterSeconds * 1000
       context.hooks.reportProblem(entry, entry.problem?.message ?? null, nowMs)
       if (entry.record.datasetRole === null) this.applySeedingRules(entry, isDiscoverable)

@@ -113,8 +113,9 @@ export function isOutagePlanned({
 }
 
 /**
- * True if a stopped cluster has no leader yet whose quorum is ready and will stay. If a hibernation ends at
- * once, the old pods serve for a moment, which must not count as the end of the resume.
+ * True if a stopped cluster has no leader yet, or if planned work explains why a majority of its voters are
+ * not ready or will not stay. If a hibernation ends at once, the old pods serve for a moment, which must not
+ * count as the end of the resume.
  */
 export function isResuming(v: PlannerView): boolean {
   if (!isStopped(v.status)) return false

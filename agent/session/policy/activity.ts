@@ -28,7 +28,7 @@ export class TorrentActivity {
   /** When the current period of seeding began, or null if the torrent is not seeding. */
   seedingSince: number | null = null
   lastActiveAt: number | null
-  /** How long the running torrent has downloaded nothing, or, if it is seeding, uploaded nothing. */
+  /** How long the torrent has run and had space, but downloaded nothing (or, as a seed, uploaded nothing). */
   inactiveMs = 0
   /** True if `inactiveMs` has reached the user's limit. The scheduler sets it after each sample. */
   isStalled = false

@@ -53,7 +53,8 @@ export async function checkAudience(audience: Audience, seed: number, trace?: Wo
   const maxOffers = Math.max(HARMLESS_OFFER_COUNT, (hasSleepingHost ? 3 : 2) * mostOffers(uniform))
   limit('offers at one page', mostOffers(run), maxOffers)
   const maxMissedAnswers = Math.max(CHANCE_ANSWER_COUNT, Math.floor(newcomersAnswers(uniform) / 10))
-  if (missedAnswers > maxMissedAnswers && run.peers.length > MAX_ROOM_SIZE) {
+  const isNarrowMiss = missedAnswers > maxMissedAnswers && missedAnswers <= 2 * maxMissedAnswers
+  if (isNarrowMiss && run.peers.length > MAX_ROOM_SIZE) {
     // Both trackers choose among this many pages at random, so only more runs tell a loss from chance.
     let mean = 0
     for (let i = 1; i <= REPEAT_COUNT; i++)

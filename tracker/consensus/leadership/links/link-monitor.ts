@@ -183,7 +183,7 @@ export class LinkMonitor {
     // Jumbo probes cost bandwidth, so they are sent only while another leader may be needed. Without them, a
     // path that loses only jumbo frames would look good until it carried a leader's entries.
     const isAnyLinkFaulty = this.someVoterLink(nowMs, ({ state }) => state !== 'good')
-    // The bulk channel comes last, because on a narrow uplink its probes would make the paths look long.
+    // The bulk probes come last. On a narrow uplink, others would wait behind them and make a path look long.
     for (const channel of channels)
       for (const record of records) {
         // After a loss on a long path, TCP sends less than jumbo probes need, so they would keep a link late.

@@ -142,7 +142,7 @@ export class LinkRecord {
     const late = judged.filter((channel) => this.isLate(channel, nowMs))
     const isDiskUnfit = isOwnDiskUnfit || this.lastReport?.isDiskUnfit === true
     const obstacle = isDiskUnfit ? 'disk' : isSnapshotBroken ? 'intermittent' : ''
-    // A clean stop breaks the stream too, until the first retry reaches the new process.
+    // A clean stop breaks the stream too. After any restart, a retry needs time to reach the new process.
     const isRestarting = this.lastReport?.isStopping || nowMs < this.startedAtMs + SETTLED_AFTER * this.unitMs
     if (isSnapshotBroken && !isRestarting) this.snapshotBrokenAtMs = nowMs
     else if (isSnapshotMoving || this.lastReport?.isServed) this.snapshotBrokenAtMs = Number.NEGATIVE_INFINITY
@@ -278,15 +278,15 @@ export class LinkRecord {
 
   /**
    * Names a cause once it has lasted. Packet loss shows the symptoms of the others, each for a short time.
-   * A link that is on time has no cause, even before it is good, unless it has relapsed. A clean stop
-   * needs no time to prove itself.
+   * A link that is on time has no cause, even before it is good, unless it has relapsed. After a clean
+   * stop, lateness is silence at once.
    */
   private nameCause(cause: LinkCause | '', nowMs: number): void {
     const last = this.lastSeenCause
     if (cause !== last.cause) this.lastSeenCause = { cause, sinceMs: nowMs }
     const duration = cause === 'connection' || cause === 'large packets' ? STUCK_AFTER : FAULT_AFTER
     if (cause === '') this.cause = this.hasRelapsed ? 'intermittent' : ''
-    else if (this.lastReport?.isStopping) this.cause = 'silent'
+    else if (this.lastReport?.isStopping && cause !== 'disk') this.cause = 'silent'
     else if (last.cause === '') {
       this.cause = 'intermittent'
       this.hasRelapsed = this.spell !== null
