@@ -3,15 +3,17 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { Random } from '@skep/testing/sim/random.ts'
 import { INJECTED_BUG_DESCRIPTIONS, type InjectedBug } from './host.ts'
 import type { Fault } from './runner/faults.ts'
+import { planOf } from './runner/planned.ts'
 import { type RunMode, runSimulation } from './runner/run.ts'
 
 const MAX_SEEDS_TO_FIND_BUG = 100
 
 /**
  * For each injected bug, the violation message that the simulator must report. Where random runs would take
- * too long to find it, also the faults, run length and cluster size to use.
+ * too long to find it, also the faults, run length, cluster size and seeds to use.
  */
 const EXPECTED_VIOLATIONS: Record<
   InjectedBug,
@@ -19,6 +21,7 @@ const EXPECTED_VIOLATIONS: Record<
     check: RegExp,
     faults?: readonly Fault[] | null,
     run?: { faultPeriodTicks?: number; memberCount?: number; mode?: RunMode },
+    isSuitable?: (seed: number) => boolean,
   ]
 > = {
   'acks-before-commit': [/its change is not in the history/],
@@ -55,7 +58,7 @@ const EXPECTED_VIOLATIONS: Record<
   'heartbeats-await-disk': [/flapping|no liveness/, null, { mode: 'liveness' }],
   'prefers-sick-members': [/flapping|no liveness/, null, { mode: 'liveness' }],
   'never-backs-off': [/flapping/, null, { mode: 'intermittent' }],
-  'blames-new-links': [/not calm/, null, { mode: 'planned' }],
+  'blames-new-links': [/not calm/, null, { mode: 'planned' }, restartsAllOnLossyNetwork],
   'breaks-lease-promise': [/holds a lease in term/, ['lateFrames']],
   'hides-failed-requests': [/said "healthy".* % of the clients/, ['jumpClock'], { faultPeriodTicks: 400 }],
   'backs-up-without-lease': [/a backup of m\d+ .* lacks entry/],
@@ -71,8 +74,10 @@ const EXPECTED_VIOLATIONS: Record<
 
 for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[])
   test(`the simulator detects an injected bug: ${INJECTED_BUG_DESCRIPTIONS[injectedBug]}`, async (t) => {
-    const [check, faults = null, run = {}] = EXPECTED_VIOLATIONS[injectedBug]
-    for (let seed = 1; seed <= MAX_SEEDS_TO_FIND_BUG; seed++) {
+    const [check, faults = null, run = {}, isSuitable = () => true] = EXPECTED_VIOLATIONS[injectedBug]
+    for (let seed = 1, count = 0; count < MAX_SEEDS_TO_FIND_BUG; seed++) {
+      if (!isSuitable(seed)) continue
+      count++
       const { firstViolation } = await runSimulation({
         seed,
         memberCount: 3,
@@ -90,3 +95,8 @@ for (const injectedBug of Object.keys(INJECTED_BUG_DESCRIPTIONS) as InjectedBug[
     }
     assert.fail(`${injectedBug} was not found in ${MAX_SEEDS_TO_FIND_BUG} seeds`)
   })
+
+function restartsAllOnLossyNetwork(seed: number): boolean {
+  const { operation, network } = planOf(seed, new Random(seed), 3)
+  return operation === 'restartAll' && network.tcpBytesPerMs !== undefined
+}
