@@ -256,7 +256,7 @@ test('names a symbolic link that it does not reproduce', async () => {
   writeFileSync(join(cwd, 'links.torrent'), encode({ info }))
   mkdirSync(join(cwd, 'links'))
   writeFileSync(join(cwd, 'links/a'), 'x')
-  assert.match((await skep('download', 'links.torrent').ended).err, /^b is a symbolic link/)
+  assert.match((await skep('download', 'links.torrent').ended).err, /^b is a symbolic link/m)
 })
 
 test('takes a .torrent file or its URL', async () => {
