@@ -30,7 +30,8 @@ type Tracker = Awaited<ReturnType<typeof startTracker>>
 
 const peers: Group['start'] = async (setup) => {
   const t = await startTracker(setup)
-  const population = populationOf(setup, Math.ceil(setup.size / PEERS_PER_TORRENT), setup.size)
+  // As on a public tracker, most swarms have one or two peers. A million peers are in about 450,000 swarms.
+  const population = populationOf(setup, setup.size, setup.size)
   const swarms = new Set(population.torrentByPeer).size
   const largest = population.hexOf(population.largestTorrentIndex)
   const backup = join(setup.folder, 'table.skep')
