@@ -1,6 +1,7 @@
 // Registers and removes hybrid torrents in a sharded deployment. That gives a v2 info_hash another slot, so
 // its swarm, sessions and runs must follow it. The coordinator takes these steps:
 //   1. It lists the info_hashes in the topology. Shards then neither serve them nor begin migrations.
+//      A shard that is applying a restore takes the list only afterward.
 //   2. Their owners copy them to the owners of their new slots. A chunk may arrive any number of times.
 //   3. It commits the pairs.
 //   4. Once those shards have the pairs, it clears the list. Each shard deletes what it does not own.
@@ -45,6 +46,7 @@ export async function changeHybrids(
     const hybridMove: HybridMove = { id, shards, prefixes: moves.map(({ prefix }) => prefix) }
     // Only these shards can end the move, so it must not begin while one of them is down.
     await Promise.all(shards.map((shard) => node.gossipWith(shard)))
+    if (routes.isRestoring) return false
     await commit((topology) => ({ ...topology, hybridMove }))
     const gossips = await Promise.all(shards.map((shard) => node.gossipWith(shard)))
     return (
@@ -107,6 +109,8 @@ async function until({ host }: ShardNode, isDone: () => Promise<boolean>): Promi
   }
   for (; !(await isDone().catch(retry)); await host.pause(POLL_INTERVAL_MS))
     retry(
-      new Error('a shard is moving slots or lacks the configuration; check skep ctl shards and try again'),
+      new Error(
+        'a shard is moving slots, restoring or lacks the configuration; check skep ctl shards and try again',
+      ),
     )
 }

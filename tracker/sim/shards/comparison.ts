@@ -6,13 +6,12 @@
 // Both sides must also agree with what the clients did, because they could be wrong in the same way.
 
 import assert from 'node:assert/strict'
-import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
+import { backupOf, restoreChunksOfBackup } from '../../swarm/backup/fixtures/backup.ts'
 import { revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { findCredentialByName } from '../../swarm/credentials/credentials.ts'
 import * as entries from '../../swarm/entries/entry.ts'
 import { toWords } from '../../swarm/records/record.ts'
 import { configProgressOf, isConfigBehind } from '../../swarm/slots/config.ts'
-import { SESSIONS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
 import { TIME_BUCKET_MS } from '../../swarm/table/layout.ts'
 import {
   AdministeredRun,
@@ -389,13 +388,7 @@ function runCountOf(replicas: readonly SimReplica[]): string {
 
 /** Makes a backup, and returns the chunks that a live restore sends. */
 function restoreChunksFor({ store }: SimReplica): Int32Array[] {
-  return backupOf(store).chunks.flatMap(({ kind, words }) =>
-    kind === 'swarms'
-      ? [words.slice()]
-      : kind === 'sessions'
-        ? [Int32Array.of(SESSIONS_CHUNK_MARKER, ...words)]
-        : [],
-  )
+  return restoreChunksOfBackup(backupOf(store))
 }
 
 function assertSame<T extends string | null | string[]>(subject: string, sharded: T, single: T): void {

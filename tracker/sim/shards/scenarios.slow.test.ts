@@ -11,11 +11,12 @@ import { findCredentialByName, readSigningKeys } from '../../swarm/credentials/c
 import * as entries from '../../swarm/entries/entry.ts'
 import { EntryApplier } from '../../swarm/machine/apply.ts'
 import { toWords } from '../../swarm/records/record.ts'
+import { EXPORTED_IPV4_PEER, EXPORTED_TORRENT } from '../../swarm/records/restore-chunk.ts'
 import { configEntriesFor, configReportOf } from '../../swarm/slots/config.ts'
 import { ALL_SLOTS } from '../../swarm/slots/ring/ring.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { findShard } from '../../swarm/slots/ring/topology.ts'
-import { restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
+import { MAX_CHUNK_WORDS, restoreChunksOf } from '../../swarm/snapshot/restore-chunks.ts'
 import { ALLOW_LIST, accessListStatus, isTorrentAllowed } from '../../swarm/table/access.ts'
 import { encodePublicationRecord } from '../../swarm/table/publications.ts'
 import { allocateTableBuffers, Store } from '../../swarm/table/store.ts'
@@ -252,6 +253,31 @@ test('a backup fails if a swarm arrives with a hybrid torrent, but not if that h
   await scenario.change(request)
   assert.throws(() => duringMove.toArray(), /hybrid torrent moved/)
 })
+
+for (const restoring of ['source', 'target'])
+  test(`a hybrid torrent waits to move until its ${restoring} has applied a restore`, async () => {
+    const { scenario, second, v2, request } = await startWithHybrid()
+    const shard = restoring === 'source' ? second : scenario.first
+    scenario.addPeers(second, v2, 3)
+    // Reading these makes the restore take several steps. They are of the other shard.
+    const filler = new Int32Array(MAX_CHUNK_WORDS - 2)
+    const ipv4PeerCount = (filler.length - EXPORTED_TORRENT.wordCount) / EXPORTED_IPV4_PEER.wordCount
+    Object.assign(EXPORTED_TORRENT.over(filler), {
+      infoHash: scenario.infoHashIn(1 - shard.id),
+      ipv4PeerCount,
+    })
+    const chunks = [...restoreChunksOf(shard.learner.store), ...Array(5).fill(filler)]
+    if (shard === second) scenario.addPeers(second, v2, 5)
+    for (const [i, chunk] of chunks.entries()) shard.commit(entries.restoreChunkEntry([1, 2], i, chunk))
+    shard.commit(entries.replaceSwarmsEntry([1, 2], chunks.length, false))
+    assert.ok(shard.learner.routes.isRestoring)
+    scenario.clock.after(3000, () => {
+      while (shard.learner.routes.isRestoring) shard.commit(entries.restoreStepEntry())
+    })
+    await scenario.change(request)
+    await scenario.until(() => !shard.learner.routes.isRestoring)
+    assert.deepEqual([scenario.first.learner.store.peerCount, second.learner.store.peerCount], [3, 0])
+  })
 
 test('registering a hybrid torrent while its other shard is down pauses no torrent', async () => {
   const { scenario, second, request } = await startWithHybrid()

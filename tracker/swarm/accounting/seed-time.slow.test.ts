@@ -8,13 +8,12 @@ import { test } from 'node:test'
 import { Random } from '@skep/testing/sim/random.ts'
 import { runAtOnce } from '@skep/wire/steps.ts'
 import { Authenticator } from '../../announce/auth/authenticator.ts'
-import { type Backup, backupOf, restoredTable } from '../backup/fixtures/backup.ts'
+import { type Backup, backupOf, restoreChunksOfBackup, restoredTable } from '../backup/fixtures/backup.ts'
 import { hybridPairsEntry, settingsEntry } from '../entries/entry.ts'
 import { Announcer } from '../queries/announce.ts'
 import { FROZEN_FLAG } from '../slots/ring/routes.ts'
 import { exportSlots, importChunk } from '../slots/slot-data.ts'
 import { replaceSwarms } from '../snapshot/replace.ts'
-import { SESSIONS_CHUNK_MARKER } from '../snapshot/restore-chunks.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
@@ -211,14 +210,8 @@ const FAULTS: Record<string, Fault> = {
   'a restore into the running cluster': {
     costSeconds: RESTORE_COST_SECONDS,
     isRestore: true,
-    strike({ site }, { chunks }) {
-      const restored = chunks.flatMap(({ kind, words }) =>
-        kind === 'swarms'
-          ? [words]
-          : kind === 'sessions'
-            ? [Int32Array.of(SESSIONS_CHUNK_MARKER, ...words)]
-            : [],
-      )
+    strike({ site }, backup) {
+      const restored = restoreChunksOfBackup(backup)
       runAtOnce(replaceSwarms(site.applier.tableWriter, () => restored))
     },
   },

@@ -10,7 +10,7 @@ import { EXPORTED_SESSION, SESSION, type Session } from '../records/accounting.t
 import type { CredentialRecord } from '../records/credential.ts'
 import { type EditableViewOf, type ReadonlyWords, type ViewOf, wordsOf } from '../records/record.ts'
 import { isWebPeer, networkPortOf } from '../table/change.ts'
-import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
+import { RECORDS_PER_ENTRY, ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
 import type { Store } from '../table/store.ts'
 import type { Announce } from './announce.ts'
@@ -21,7 +21,7 @@ import { idleBucketsOf, SessionFinder } from './session-finder.ts'
 import type { SessionPeers } from './session-peers.ts'
 
 /** In a step, finding a session's peer and writing its presence line counts as this many records. */
-const RECORDS_PER_ADOPTION = 8
+export const RECORDS_PER_ADOPTION = 8
 
 /** Selects records by the info_hash at words[at]. */
 export type InfoHashFilter = (words: ReadonlyWords, at: number) => boolean
@@ -168,7 +168,7 @@ export class Sessions {
   /** Brings the sessions in line with the stored peers, after a restore has replaced those, in steps. */
   *adoptRestoredPeers(): Generator<void> {
     const { presence, peers } = this
-    const meter = new StepMeter()
+    const meter = new StepMeter(RECORDS_PER_ENTRY)
     for (let index = 0; index < this.table.state.highWater; index++) {
       if (meter.isDue(presence.isOn ? RECORDS_PER_ADOPTION : 1)) yield
       const session = this.table.read(index)

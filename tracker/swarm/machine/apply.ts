@@ -276,7 +276,7 @@ export class EntryApplier {
     if (seconds === 0) return
     countDownAllowListGrace(this.store)
     this.credentialIssuer.passkeyImporter.discardIfStalled()
-    // A restore stores sessions before their peers, and the sweep would close them.
+    // Until a restore has adopted its peers, the sweep would take their times for refreshes.
     if (!isRestoring) sweepExpiredPeers(this.tableWriter, seconds * 1000)
   }
 

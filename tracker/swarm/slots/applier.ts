@@ -92,6 +92,8 @@ export class ShardApplier {
     const { routes, slotWords } = this
     const { store, accounting } = this.table
     const state = routes.state()
+    // A restore relies on which torrents are served. Gossip repeats the news after it.
+    if (routes.isRestoring && news.topology && news.topology.hybridMove?.id !== routes.hybridMove?.id) return
     const topology =
       news.topology && supersedes(news.topology, state.topology) ? news.topology : state.topology
     const self = findShard(topology, routes.localShard)

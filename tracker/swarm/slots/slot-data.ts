@@ -18,6 +18,7 @@ import {
 import type { ExportedTorrent } from '../records/restore-chunk.ts'
 import { TORRENT } from '../records/torrent.ts'
 import { importPeer, restoreCountAndAge, restorePublication } from '../snapshot/swarm-builder.ts'
+import { RECORDS_PER_ENTRY } from '../table/cluster-version.ts'
 import * as layout from '../table/layout.ts'
 import type { ChunkKind } from './commands.ts'
 import { ALL_SLOTS } from './ring/ring.ts'
@@ -45,7 +46,7 @@ export function fillOf(store: Store): number {
 /** Returns the offsets of the torrents among the records of one step, starting at record number `first`. */
 function torrentsOfStep(store: Store, first: number, isSelected: InfoHashFilter): number[] {
   const { torrentRecords } = store
-  const end = Math.min(first + RECORDS_PER_STEP, store.control.torrentHighWater)
+  const end = Math.min(first + RECORDS_PER_ENTRY, store.control.torrentHighWater)
   const offsets: number[] = []
   for (let k = first * TORRENT.wordCount; k < end * TORRENT.wordCount; k += TORRENT.wordCount)
     if (store.torrentAt(k).isInUse && isSelected(torrentRecords, k)) offsets.push(k)
@@ -56,7 +57,7 @@ function torrentsOfStep(store: Store, first: number, isSelected: InfoHashFilter)
 export function* measureSlots(store: Store, routes: ShardRoutes) {
   const slots = ALL_SLOTS.map(() => [0, 0, 0])
   const idleCounts = ALL_SLOTS.map((): CountsByBitLength => [])
-  for (let first = 0; first < store.control.torrentHighWater; first += RECORDS_PER_STEP) {
+  for (let first = 0; first < store.control.torrentHighWater; first += RECORDS_PER_ENTRY) {
     for (const k of torrentsOfStep(store, first, () => true)) {
       const slot = routes.slotOf(store.torrentRecords, k)
       const added = [1, store.storedPeerCountOf(k, false), store.storedPeerCountOf(k, true)]
@@ -158,7 +159,7 @@ function importPeers(table: TableWriter, k: number, record: ExportedTorrent): bo
 /** Deletes the selected records of one step. Returns the number at which to continue, or null at the end. */
 export function purgeRecords(table: TableWriter, first: number, isSelected: InfoHashFilter): number | null {
   const { store, accounting } = table
-  const next = first + RECORDS_PER_STEP
+  const next = first + RECORDS_PER_ENTRY
   for (const k of torrentsOfStep(store, first, isSelected)) table.dropTorrent(k)
   accounting.sessions.deleteSessions(first, next, isSelected)
   accounting.ledger.deleteRuns(first, next, isSelected)

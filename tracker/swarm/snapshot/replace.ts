@@ -7,6 +7,7 @@
 // still awaits its turn is replaced like one from before the restore.
 
 import { StepMeter } from '@skep/wire/steps.ts'
+import { RECORDS_PER_ADOPTION } from '../accounting/sessions.ts'
 import { startRevocationSweep } from '../credentials/record-writer.ts'
 import { BUILD_TAG_INDEX_AT_PEERS } from '../peers/dual-stack.ts'
 import { IdleCountRoom } from '../peers/idle-torrents.ts'
@@ -17,7 +18,7 @@ import type { ExportedTorrent } from '../records/restore-chunk.ts'
 import { TORRENT } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
-import { STEPWISE_RESTORE_VERSION } from '../table/cluster-version.ts'
+import { RECORDS_PER_ENTRY, STEPWISE_RESTORE_VERSION } from '../table/cluster-version.ts'
 import { UNITS_PER_PAGE } from '../table/layout.ts'
 import type { PeerSetPool } from '../table/peer-set-pool.ts'
 import type { Store } from '../table/store.ts'
@@ -82,7 +83,7 @@ class Replacement {
   private readonly chunks: Chunks
   private readonly withHidden: boolean
   private readonly routes: ShardRoutes
-  private readonly meter = new StepMeter()
+  private readonly meter = new StepMeter(RECORDS_PER_ENTRY)
   private readonly idleCounts: IdleCountRoom
   /** For each torrent record of the table, 1 if the backup has that torrent. */
   private readonly isInBackup: Uint8Array
@@ -92,29 +93,43 @@ class Replacement {
   private readonly offsets: number[] = []
   private ipv4PeerCount = 0
   private ipv6PeerCount = 0
+  private readonly isStepwise: boolean
 
   constructor(table: TableWriter, chunks: Chunks, withHidden: boolean) {
     this.table = table
     this.chunks = chunks
     this.withHidden = withHidden
+    this.isStepwise = table.store.clusterVersion >= STEPWISE_RESTORE_VERSION
     this.routes = new ShardRoutes(table.store)
     this.idleCounts = new IdleCountRoom(table.store)
     this.isInBackup = new Uint8Array(table.store.control.torrentHighWater)
   }
 
   *run(): Generator<void> {
-    const { sessions } = this.table.accounting
+    let hasSessions = false
     for (const chunk of this.chunks()) {
       for (const record of swarmRecordsOf(chunk)) this.countRecord(record)
-      const exported = isSessionsChunk(chunk) ? EXPORTED_SESSION.decodeAll(chunk.subarray(1)) : []
-      sessions.importSessions(exported.filter(({ infoHash }) => this.isRestored(infoHash, 0)))
+      hasSessions ||= isSessionsChunk(chunk) && chunk.length > 1
       if (this.meter.isDue(chunk.length / WORDS_PER_RECORD)) yield
     }
+    if (hasSessions && !this.isStepwise) yield* this.importSessions()
     if (this.idleCounts.shareRoom() > 0) yield* this.leaveOutCountsWithoutRoom()
     yield* this.dropTorrentsNotInBackup()
     // If space is short, restore the swarms that shrink first, to make room for those that grow.
     if (!this.fitsInSinglePass) yield* this.buildSwarms(true)
     yield* this.buildSwarms(false)
+    // Any earlier, a client could close its session between two steps, and then get its peer back.
+    if (hasSessions && this.isStepwise) yield* this.importSessions()
+  }
+
+  private *importSessions(): Generator<void> {
+    for (const chunk of this.chunks()) {
+      const sessions = isSessionsChunk(chunk) ? EXPORTED_SESSION.decodeAll(chunk.subarray(1)) : []
+      this.table.accounting.sessions.importSessions(
+        sessions.filter(({ infoHash }) => this.isRestored(infoHash, 0)),
+      )
+      if (this.meter.isDue(chunk.length / WORDS_PER_RECORD + sessions.length * RECORDS_PER_ADOPTION)) yield
+    }
   }
 
   /** False if the torrent is hidden and left out, or belongs to another shard. */
@@ -177,8 +192,7 @@ class Replacement {
   }
 
   private *buildSwarms(onlyShrinking: boolean): Generator<void> {
-    const installsEarly = this.table.store.clusterVersion >= STEPWISE_RESTORE_VERSION
-    const builder = new SwarmBuilder(this.table, { installsEarly })
+    const builder = new SwarmBuilder(this.table, { installsEarly: this.isStepwise })
     let number = -1
     const isDue = (record: ExportedTorrent): boolean => this.claimTorrent(++number, record, onlyShrinking)
     let isStepOver = false

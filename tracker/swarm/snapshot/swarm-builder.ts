@@ -2,7 +2,6 @@
 // is built beside the old one and swapped in under its seqlock, so only a very large one is ever seen with a
 // part of its peers.
 
-import { RECORDS_PER_STEP } from '@skep/wire/steps.ts'
 import { rebuildDualStackState } from '../peers/dual-stack.ts'
 import { PeerLifetime } from '../peers/expiry.ts'
 import { isAddressShared } from '../peers/shared-address.ts'
@@ -12,6 +11,7 @@ import type { ExportedPeer, ExportedTorrent } from '../records/restore-chunk.ts'
 import { PEER_DETAILS, PEER_SETS } from '../records/torrent.ts'
 import { classifyAddress, PUBLIC_ADDRESS } from '../table/address.ts'
 import * as change from '../table/change.ts'
+import { RECORDS_PER_ENTRY } from '../table/cluster-version.ts'
 import { setOf, sizeOfPair } from '../table/peer-set.ts'
 import { freePublication, writePublication } from '../table/publications.ts'
 import type { Store } from '../table/store.ts'
@@ -78,7 +78,7 @@ export class SwarmBuilder {
     if (!withPeers || this.torrent === null) return
     forEachPeerOfRecord(record, this.addPeer)
     this.isInstalledEarly =
-      this.installsEarly && sizeOfPair(this.ipv4Sets, 0) + sizeOfPair(this.ipv6Sets, 0) >= RECORDS_PER_STEP
+      this.installsEarly && sizeOfPair(this.ipv4Sets, 0) + sizeOfPair(this.ipv6Sets, 0) >= RECORDS_PER_ENTRY
     if (this.isInstalledEarly) this.installRestoredSwarm()
   }
 
@@ -103,6 +103,10 @@ export class SwarmBuilder {
       if (!importPeer(table, k, peer, v6, details)) table.store.incrementCounter('peers_refused_full')
       table.endSwarmWrite(k)
     })
+    // Announces between the steps met only a part of the peers, so their completions may be false.
+    table.beginSwarmWrite(k)
+    restoreCountAndAge(table, k, record)
+    table.endSwarmWrite(k)
   }
 
   private readonly addPeer = (peer: ExportedPeer, v6: boolean, details: number): void => {

@@ -24,6 +24,9 @@ export const KEPT_COMPLETIONS_VERSION = 12
 /** From this version on, each log entry applies only one step of a restore (snapshot/replace.ts). */
 export const STEPWISE_RESTORE_VERSION = 12
 
+/** The size of a step (lib/wire/steps.ts) that a log entry applies. Another value needs a new version. */
+export const RECORDS_PER_ENTRY = 16_384
+
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {
   override readonly name = 'ClusterVersionUnsupported'
