@@ -178,6 +178,7 @@ export async function main(): Promise<never> {
   // `skep agent <subcommand>` is a client of a running agent, not a server.
   const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
   if (serves) ignoreOutputErrors()
+  if (first === 'ctl' || first === 'swarms') await import('./light-headers.ts')
   // SIGHUP makes `skep tracker` reload its files. The other commands end when their terminal closes.
   if (serves && ['start', 'tracker', 'agent'].includes(first)) catchSignals(first === 'tracker')
   const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))

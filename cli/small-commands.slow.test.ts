@@ -23,8 +23,6 @@ const REPORTER = `
   })
   process.on('exit', () => writeSync(2, JSON.stringify({ sizes, builtins: process.moduleLoadList })))`
 const SLOW_BUILTIN_PATTERN = /undici|minimatch|^NativeModule (http2|tls)$/
-/** These use Connect, whose `Headers` load undici, and with it HTTP/2 and TLS. */
-const CONNECT_CLIENT_PATTERN = /^(ctl|swarms) /
 
 /** The most files and kilobytes that each command may load. */
 const BUDGETS = [
@@ -60,9 +58,8 @@ test('small commands load few files, and no slow module of Node.js that they can
       const files = Object.keys(sizes).length
       const kilobytes = Object.values(sizes).reduce((sum, size) => sum + size) / 1000
       t.diagnostic(`${files} files, ${kilobytes} kB`)
-      const forbidden = CONNECT_CLIENT_PATTERN.test(command) ? /minimatch/ : SLOW_BUILTIN_PATTERN
       assert.deepEqual(
-        builtins.filter((name) => forbidden.test(name)),
+        builtins.filter((name) => SLOW_BUILTIN_PATTERN.test(name)),
         [],
       )
       assert.ok(files <= maxFiles && kilobytes <= maxKilobytes, JSON.stringify(sizes, null, 2))

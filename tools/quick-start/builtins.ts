@@ -4,10 +4,10 @@
 
 import type { Plugin } from 'rolldown'
 
-const IMPORT_PATTERN = /^import (?:([\w$]+), )?(?:\* as )?(\{.*\}|[\w$]+) from "node:([\w/]+)";$/gm
+const IMPORT_PATTERN = /^import (?:([\w$]+), )?(\{.*\}|(?:\* as )?[\w$]+) from "node:([\w/]+)";$/gm
 const REQUIRE_PATTERN = /^const (https|tls|zlib) = require\('\1'\);$/gm
 /** Modules that take milliseconds to load, and that most commands import but never call. */
-const RARELY_USED = ['dns/promises', 'https', 'tls', 'zlib']
+const RARELY_USED = ['dns/promises', 'http2', 'https', 'tls', 'zlib']
 
 /**
  * Replaces the imports of built-in modules with `process.getBuiltinModule`. An `import` reads every export of
@@ -24,30 +24,32 @@ export const directBuiltins: Plugin = {
   }),
 }
 
-/**
- * Makes `ws` load its rarely used modules when it first reads one of their members. The placeholder supports
- * nothing but reading, so it is not fit for other packages.
- */
+/** Makes `ws`, which only reads from its rarely used modules, load them on demand. */
 export const lazyRequires: Plugin = {
   name: 'lazy-requires',
   transform: {
     filter: { id: /node_modules.ws.lib/ },
     handler: (code) => ({
-      code: code.replace(
-        REQUIRE_PATTERN,
-        'let $1 = new Proxy({}, { get: (_, key) => ($1 = process.getBuiltinModule("node:$1"))[key] });',
-      ),
+      code: code.replace(REQUIRE_PATTERN, (_, id) => lazyModule(id, id)),
       map: null,
     }),
   },
 }
 
+/** Declares a placeholder that loads the module `id` when a member is read. It supports nothing but reading. */
+function lazyModule(name: string, id: string): string {
+  return `let ${name} = new Proxy({}, { get: (_, key) => (${name} = process.getBuiltinModule("node:${id}"))[key] });`
+}
+
 /**
- * Declares `names`, which are `NAME` or `{ A, B as C }`, from the module `id`. The functions of a rarely used
+ * Declares `names`, which are `NAME`, `* as NAME` or `{ A, B as C }`, from the module `id`. The functions of a rarely used
  * module are placeholders that load it and replace themselves when they are first called.
  */
 function declarationOf(names: string, id: string): string {
   const module = `process.getBuiltinModule("node:${id}")`
+  const namespace = /^\* as (.+)/.exec(names)?.[1]
+  if (namespace !== undefined)
+    return RARELY_USED.includes(id) ? lazyModule(namespace, id) : `const ${namespace} = ${module};`
   const imports = [...names.matchAll(/([\w$]+)(?: as ([\w$]+))?/g)]
   const isLazy =
     RARELY_USED.includes(id) &&

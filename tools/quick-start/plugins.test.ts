@@ -37,9 +37,11 @@ test("a module that the library loads on demand does not bring the command's mod
 test('a package can inspect a built-in module, and call its functions and classes', async () => {
   const result = await runLibrary({
     'index.ts': `import zlib from 'node:zlib'
+      import * as http2 from 'node:http2'
       import { Agent } from 'node:https'
       import { checkServerIdentity } from 'node:tls'
-      export const run = () => ['crc32' in zlib, new Agent().protocol, checkServerIdentity('a', {}).host]`,
+      export const run = () =>
+        ['crc32' in zlib, http2.constants.NGHTTP2_CANCEL, new Agent().protocol, checkServerIdentity('a', {}).host]`,
   })
-  assert.deepEqual(result, [true, 'https:', 'a'])
+  assert.deepEqual(result, [true, 8, 'https:', 'a'])
 })
