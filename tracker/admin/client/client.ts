@@ -2,14 +2,23 @@
 // rotation, a rejected token is retried with the next one. Client-streaming calls are sent only once, with
 // the token that last worked. Leader-only calls are forwarded to the leader (leader.ts).
 
-import { type Client, createClient, type Interceptor } from '@connectrpc/connect'
+import { type Client, ConnectError, createClient, type Interceptor } from '@connectrpc/connect'
 import { createConnectTransport } from '@connectrpc/connect-node'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { REJECTION_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { bearerInterceptor, type ClientTlsOptions, maySendToken } from './bearer.ts'
 import { type FailoverOptions, failoverInterceptor } from './failover.ts'
 import { leaderForwardingInterceptor } from './leader.ts'
 
 export type ClusterClient = Client<typeof Cluster>
+
+/** Gives a rejected streaming call its reason, instead of only the HTTP status. */
+const rejectionInterceptor: Interceptor = (next) => (request) =>
+  next(request).catch((error: unknown) => {
+    const { code, metadata } = ConnectError.from(error)
+    const reason = metadata.get(REJECTION_HEADER)
+    throw reason === null ? error : new ConnectError(decodeURIComponent(reason), code, metadata)
+  })
 
 /**
  * Creates a client for a URL such as `http://127.0.0.1:8169`. `tokens` lists the active token first, and
@@ -30,6 +39,7 @@ export function clusterClient(
       (at) => maySendToken(at, secure),
     ),
     bearerInterceptor(tokens, secure),
+    rejectionInterceptor,
   ]
   const client: ClusterClient = createClient(
     Cluster,

@@ -276,6 +276,13 @@ test('a gRPC client gets the code and the message of a rejection', async (t) => 
     )
 })
 
+test('a streaming call that is rejected before its handler gets the reason', async (t) => {
+  const client = clusterClient((await startControlApi(t)).url, ['wrong'])
+  const isInvalidToken = failsWith(Code.Unauthenticated, /invalid token/)
+  await assert.rejects(Array.fromAsync(client.saveSnapshot({})), isInvalidToken)
+  await assert.rejects(client.restoreSwarms((async function* () {})()), isInvalidToken)
+})
+
 test('ChangeSettings changes only the given fields and enforces their limits', async (t) => {
   const { url } = await startControlApi(t)
   const ctl = clientWithToken(url)

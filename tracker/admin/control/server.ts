@@ -26,7 +26,7 @@ import { TLS_HANDSHAKE_BYTE, TlsAcceptor } from '@skep/runtime/tls/server-tls.ts
 import { withoutMappedPrefix } from '@skep/wire/net/ip.ts'
 import { mapValues } from '@skep/wire/objects.ts'
 import { methodRuleOf } from '@skep/wire/tracker/control-methods.ts'
-import { RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
+import { REJECTION_HEADER, RELAYED_HEADER } from '@skep/wire/tracker/relay-headers.ts'
 import { grpcErrorHeaders, isGrpcRequest } from '../../frontend/rpc/grpc-errors.ts'
 import { TOKENS_OUTDATED_MESSAGE } from '../../frontend/rpc/permissions.ts'
 import { openFileShares } from '../../threads/open-files.ts'
@@ -121,8 +121,7 @@ type Response = ServerResponse | Http2ServerResponse
 
 type NonRpcResponse = {
   readonly status: number
-  /** A string is sent as is, and an object as JSON. */
-  readonly body: object
+  readonly body: { readonly code: string; readonly message: string } | { readonly status: string }
   readonly headers?: Readonly<Record<string, string>>
   /** Delay before sending the response. */
   readonly responseDelayMs?: number
@@ -495,6 +494,9 @@ export class ControlServer {
       'cache-control': 'no-store',
       'content-length': Buffer.byteLength(body),
       ...direct.headers,
+      ...('message' in direct.body && {
+        [REJECTION_HEADER]: encodeURIComponent(direct.body.message.toWellFormed()),
+      }),
       ...(isGrpc && grpcErrorHeaders(type, json)),
     }
     const closeAfterResponse = connection.presentedTokens.size === 0
