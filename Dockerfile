@@ -19,7 +19,7 @@ ARG TARGETARCH
 RUN npm run release -- folder --output /build ${TARGETARCH:+--arch $TARGETARCH} && mkdir /build/data
 
 FROM ${NODE}
-ARG VERSION=0.10.0
+ARG VERSION=0.11.0
 # Set the Git commit with --build-arg REVISION=$(git rev-parse HEAD).
 ARG REVISION=
 LABEL org.opencontainers.image.title="skep" \

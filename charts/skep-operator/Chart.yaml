@@ -3,8 +3,8 @@ apiVersion: v2
 name: skep-operator
 description: The Kubernetes operator and CRDs of the Skep BitTorrent tracker
 type: application
-version: 0.10.0
-appVersion: 0.10.0
+version: 0.11.0
+appVersion: 0.11.0
 # The CRDs use the CEL quantity library.
 kubeVersion: ">=1.30.0-0"
 keywords: [bittorrent, tracker, udp, raft, operator]

@@ -2,8 +2,8 @@ apiVersion: v2
 name: skep
 description: A highly available BitTorrent tracker, replicated with Raft, and its Kubernetes operator
 type: application
-version: 0.10.0
-appVersion: 0.10.0
+version: 0.11.0
+appVersion: 0.11.0
 # The CRDs use the CEL quantity library.
 kubeVersion: ">=1.30.0-0"
 keywords: [bittorrent, tracker, udp, raft, operator]

@@ -7,7 +7,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   podSelector:
     matchLabels:
@@ -27,7 +27,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   maxUnavailable: 1
   selector:
@@ -42,7 +42,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -51,7 +51,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 rules:
   - apiGroups:
       - skep.dev
@@ -232,7 +232,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
@@ -259,7 +259,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups:
@@ -281,7 +281,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -299,7 +299,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 rules:
   - apiGroups:
       - coordination.k8s.io
@@ -325,7 +325,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -343,7 +343,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   type: ClusterIP
   selector:
@@ -362,7 +362,7 @@ metadata:
   labels:
     app.kubernetes.io/name: skep-operator
     app.kubernetes.io/part-of: skep
-    app.kubernetes.io/version: 0.10.0
+    app.kubernetes.io/version: 0.11.0
 spec:
   replicas: 2
   selector:
@@ -386,7 +386,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: registry.example/skep:0.10.0
+          image: registry.example/skep:0.11.0
           imagePullPolicy: IfNotPresent
           args:
             - operator

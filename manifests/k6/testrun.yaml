@@ -36,14 +36,14 @@ spec:
         drop: [ALL]
     initContainers:
       - name: scripts
-        image: registry.example/skep:0.10.0
+        image: registry.example/skep:0.11.0
         args: [bench, bridge, --scripts=/k6, --file=/k6/bridge, --port=6970]
         volumeMounts:
           - name: k6
             mountPath: /k6
       # Sidecar that runs until k6 exits.
       - name: bridge
-        image: registry.example/skep:0.10.0
+        image: registry.example/skep:0.11.0
         restartPolicy: Always
         args: [bench, bridge, --file=/k6/bridge, --i-own-this-tracker]
         volumeMounts:
