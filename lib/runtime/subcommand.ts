@@ -32,7 +32,7 @@ export const PROCESS_IO = {
 }
 
 type ListingFormat<Row> = {
-  readonly toJson: (row: Row) => object
+  readonly toJson: (row: Row) => unknown
   /** Returns the lines of a page, which may have no rows. */
   readonly toLines: (rows: readonly Row[], isFirstPage: boolean) => readonly string[]
 }

@@ -10,7 +10,6 @@ import {
   AccessList,
   AccessOperation,
   ChangeAccessResponseSchema,
-  type GetAccessResponse,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { MAX_LIST_FILE_BYTES } from '../../admin/access/file.ts'
 import {
@@ -72,40 +71,16 @@ const ACCESS_OPERATIONS_BY_NAME: Readonly<Record<string, AccessOperation>> = {
 }
 
 async function runAccessListCommand(
-  { client, options, printResult, printToStderr }: CtlContext,
+  context: CtlContext,
   listName: string,
   action: string,
   ...args: string[]
 ): Promise<void> {
+  const { client, options, printResult, printToStderr } = context
   parseChoice('access', listName, Object.keys(ACCESS_LISTS_BY_NAME))
   parseChoice(`access ${listName}`, action, ['list', ...Object.keys(ACCESS_OPERATIONS_BY_NAME)])
   const list = ACCESS_LISTS_BY_NAME[listName]!
-  if (action === 'list') {
-    const networks = list === AccessList.NETWORKS
-    const hashes: string[] = []
-    let response: GetAccessResponse | undefined
-    do {
-      response = await client.getAccess({
-        list,
-        pageSize: ENTRIES_PER_CALL,
-        pageToken: response?.nextPageToken ?? 0,
-      })
-      for (const hash of response.entries) hashes.push(networks ? formatNetwork(hash) : hash.toHex())
-    } while (response.nextPageToken !== 0)
-    if (!networks) hashes.sort()
-    return printResult(
-      {
-        list: listName,
-        active: response.active,
-        revision: response.revision,
-        ...(networks ? { networks: hashes } : { infoHashes: hashes }),
-      },
-      [
-        `# ${listName} list ${response.active ? 'active' : 'off'}, ${formatCount(hashes.length, 'entry', 'entries')}, revision ${response.revision}`,
-        ...hashes,
-      ],
-    )
-  }
+  if (action === 'list') return await printList(context, listName)
   const operation = ACCESS_OPERATIONS_BY_NAME[action]!
   const takesEntries = !['on', 'off', 'clear'].includes(action)
   if (!takesEntries && args.length > 0)
@@ -138,6 +113,33 @@ async function runAccessListCommand(
     printToStderr(
       'the list is on and empty, so it rejects every torrent; turn it off with skep ctl access allow off',
     )
+}
+
+/** Prints a list in order. A long one is read and printed in parts, by its entries' first digit. */
+async function printList({ client, json, print, printListing }: CtlContext, listName: string): Promise<void> {
+  const list = ACCESS_LISTS_BY_NAME[listName]!
+  const isNetworks = list === AccessList.NETWORKS
+  const { active, revision, totalCount } = await client.getAccess({ list, pageSize: 1 })
+  const prefixes = isNetworks || totalCount <= ENTRIES_PER_CALL ? [''] : '0123456789abcdef'
+  async function* parts(): AsyncGenerator<string[]> {
+    for (const prefix of prefixes) {
+      const entries: string[] = []
+      let pageToken = 0
+      do {
+        const page = await client.getAccess({ list, prefix, pageToken, pageSize: ENTRIES_PER_CALL })
+        for (const entry of page.entries) entries.push(isNetworks ? formatNetwork(entry) : entry.toHex())
+        pageToken = page.nextPageToken
+      } while (pageToken !== 0)
+      yield isNetworks ? entries : entries.sort()
+    }
+  }
+  print(
+    json
+      ? `{"list":"${listName}","active":${active},"revision":${revision},"${isNetworks ? 'networks' : 'infoHashes'}":`
+      : `# ${listName} list ${active ? 'active' : 'off'}, ${formatCount(totalCount, 'entry', 'entries')}, revision ${revision}`,
+  )
+  await printListing(parts(), { toJson: (entry) => entry, toLines: (entries) => entries })
+  if (json) print('}')
 }
 
 function parseEntryArgs(action: string, args: readonly string[], entryType: ListEntryType): Uint8Array {
