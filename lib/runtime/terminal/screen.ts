@@ -19,7 +19,7 @@ function stringWidth(text: string): number {
  * shift a column. The terminal itself is protected by streams.ts.
  */
 export function sanitizeForTerminal(text: string): string {
-  return text.replaceAll(UNSAFE_CHARACTERS, '\ufffd')
+  return /[^ -~]/.test(text) ? text.replaceAll(UNSAFE_CHARACTERS, '\ufffd') : text
 }
 
 /** Truncates text to `columns` terminal columns, with an ellipsis. */

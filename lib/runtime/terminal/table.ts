@@ -2,6 +2,8 @@
 
 import { sanitizeForTerminal, truncateToColumns } from './screen.ts'
 
+const [LINE_FEED, SPACE] = [0x0a, 0x20]
+
 /** Returns the width of standard output in columns, or Infinity if it is not a terminal. */
 export function outputWidth(): number {
   return process.stdout.isTTY ? process.stdout.columns : Number.POSITIVE_INFINITY
@@ -9,7 +11,7 @@ export function outputWidth(): number {
 
 /** Formats rows of equal length, with each column as wide as its widest cell. */
 export function formatColumns(rows: readonly (readonly string[])[]): string {
-  return alignColumns(rows, []).join('\n')
+  return alignColumns(rows, [])
 }
 
 /** Returns a `ListingFormat.toLines` for a table whose columns widen when a later page needs it. */
@@ -18,14 +20,25 @@ export function pagedColumns<Row>(titles: readonly string[], cellsOf: (row: Row)
   return (rows: readonly Row[]): string[] =>
     rows.length === 0
       ? []
-      : alignColumns([...(widths.length === 0 ? [titles] : []), ...rows.map(cellsOf)], widths)
+      : [alignColumns([...(widths.length === 0 ? [titles] : []), ...rows.map(cellsOf)], widths)]
 }
 
-/** Widens `widths` to fit the rows, and returns their lines. */
-function alignColumns(rows: readonly (readonly string[])[], widths: number[]): string[] {
+/** Widens `widths` to fit the rows, and returns their lines. Joining the cells would take twice as long. */
+function alignColumns(rows: readonly (readonly string[])[], widths: number[]): string {
   for (const row of rows)
     for (let i = 0; i < row.length; i++) widths[i] = Math.max(widths[i] ?? 0, row[i]!.length + 2)
-  return rows.map((row) => row.reduce((line, cell, i) => line + cell.padEnd(widths[i]!), '').trimEnd())
+  const codes = new Uint16Array(rows.length * widths.reduce((sum, width) => sum + width, 1)).fill(SPACE)
+  let end = 0
+  for (const row of rows) {
+    const start = end
+    for (let i = 0; i < row.length; end += widths[i++]!) {
+      const cell = row[i]!
+      for (let at = 0; at < cell.length; at++) codes[end + at] = cell.charCodeAt(at)
+    }
+    while (end > start && codes[end - 1] === SPACE) end--
+    codes[end++] = LINE_FEED
+  }
+  return Buffer.from(codes.buffer).toString('utf16le', 0, 2 * (end - 1))
 }
 
 export type Column<Row> = readonly [title: string, width: number, formatCell: (row: Row) => string]
