@@ -7,7 +7,7 @@ import type {
   ChangePreview,
   ChangePreviewJson,
   Cluster,
-  PasskeyRowJson,
+  StagePasskeysRequestJson,
 } from '../proto/gen/skep/cluster/v1/cluster_pb.js'
 
 /** Roles in ascending order. Each includes the permissions of the previous ones. */
@@ -71,11 +71,13 @@ export const LOSS_MESSAGES = {
 }
 export type Loss = keyof typeof LOSS_MESSAGES
 
-type ImportRequest = { readonly rows?: readonly PasskeyRowJson[] }
+type ImportRequest = Pick<StagePasskeysRequestJson, 'rows' | 'columns'>
 const IMPORT_LOSSES = {
-  secret: ({ rows = [] }: ImportRequest) => rows.some((row) => row.replace),
-  peersOutsideRules: ({ rows = [] }: ImportRequest) =>
-    rows.some((row) => row.maxPeers || row.canDownload === false),
+  secret: ({ rows = [], columns }: ImportRequest) => columns?.replace || rows.some((row) => row.replace),
+  peersOutsideRules: ({ rows = [], columns: { maxPeers = [], canDownload = [] } = {} }: ImportRequest) =>
+    rows.some((row) => row.maxPeers || row.canDownload === false) ||
+    maxPeers.some((limit) => limit > 0) ||
+    canDownload.includes(0),
 }
 
 export const CONTROL_METHODS: {

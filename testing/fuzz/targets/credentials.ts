@@ -10,7 +10,7 @@ import { FEED_READERS } from '@skep/tracker/admin/control/shards.ts'
 import { Authenticator } from '@skep/tracker/announce/auth/authenticator.ts'
 import { deriveClientKeySecret, encodePasskey } from '@skep/tracker/announce/auth/passkey.ts'
 import { PresentedCredential } from '@skep/tracker/announce/auth/presented-credential.ts'
-import { parsePasskeyCsv } from '@skep/tracker/commands/ctl/passkey-csv.ts'
+import { readPasskeyCsv } from '@skep/tracker/commands/ctl/passkey-csv.ts'
 import { TestSite } from '@skep/tracker/swarm/accounting/fixtures/site.ts'
 import { addCredentialEntry, passkeyImportEntry } from '@skep/tracker/swarm/credentials/credential-entry.ts'
 import { listCredentials, readSigningKeys } from '@skep/tracker/swarm/credentials/credentials.ts'
@@ -105,7 +105,7 @@ function passkeyCsvTarget(): FuzzTarget {
     const text = mutateText(random, PASSKEY_CSV, MAX_URL_LENGTH)
     keep(text)
     const lines = text.split(/\r\n?|\n/)
-    for (const row of parsePasskeyCsv(text).rows)
+    readPasskeyCsv(text, (row) => {
       if (
         !(
           ((row.maxPeers ?? row.canDownload) === undefined ? /^[\w-]{8,64}$/ : /^([\w-]{8,64})?$/).test(
@@ -118,6 +118,7 @@ function passkeyCsvTarget(): FuzzTarget {
         )
       )
         throw new Error('a row has an invalid passkey or the wrong line number')
+    })
   })
 }
 

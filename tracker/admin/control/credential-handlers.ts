@@ -9,6 +9,7 @@ import type {
   TokenSchema,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { Credential } from '../../swarm/credentials/credentials.ts'
+import { toColumn, toImportRows } from './columns.ts'
 import { type CredentialManager, notFoundFailure } from './credentials.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import type { Handlers } from './handlers.ts'
@@ -16,6 +17,7 @@ import { PasskeyExports, type WithTotals } from './passkey-export.ts'
 import { PROTO_ROLE_BY_NAME, roleOfProto } from './token-roles.ts'
 
 const MAX_FILTER_LENGTH = 255
+const ANY_TORRENT = new Uint8Array()
 
 /**
  * Returns the control API handlers for passkeys, client keys and tokens. `cluster` throws the client-facing
@@ -34,13 +36,19 @@ export function credentialHandlers(cluster: () => CredentialManager, withTotals:
     },
     async *exportPasskeys({ order }, { signal }) {
       for await (const page of passkeyExports.pagesOf(cluster().store, order, signal))
-        yield toColumnsProto(page)
+        if (page.length > 0) yield toColumnsProto(page)
     },
     getPasskey: ({ name }) => getPasskeyWithText(cluster(), name, withTotals),
-    async stagePasskeys({ importId, rows }) {
+    async stagePasskeys({ importId, columns, ...request }) {
+      const rows = columns ? toImportRows(columns) : request.rows
+      if (rows === null || (columns && request.rows.length > 0))
+        throw new ConnectError(
+          'columns need a passkey for each name, and no rows beside them',
+          Code.InvalidArgument,
+        )
       const progress = await cluster().importPasskeys({ importId, rows, isLast: false })
       assertChangeSucceeded(progress)
-      return { importId: progress.importId, revokedNames: progress.revokedNames }
+      return { importId: progress.importId, revokedNames: progress.revokedNames, readColumns: !!columns }
     },
     async importPasskeys({ importId, rows }) {
       const progress = await cluster().importPasskeys({ importId, rows, isLast: true })
@@ -156,20 +164,18 @@ function toPasskeyProto(passkey: Credential): MessageInitShape<typeof PasskeySch
 
 function toColumnsProto(page: readonly Credential[]): MessageInitShape<typeof ExportPasskeysResponseSchema> {
   return {
-    names: page.map(({ name }) => name),
-    infoHashes: page.some(({ infoHash }) => infoHash)
-      ? page.map(({ infoHash }) => new Uint8Array(infoHash ?? []))
-      : [],
-    expiresAt: page.map(({ expirySeconds }) => expirySeconds),
-    maxPeers: page.map(({ maxPeers }) => maxPeers),
-    createdAt: page.map(({ createdAtSeconds }) => createdAtSeconds),
-    peers: page.map(({ peers }) => peers),
-    uploadedBytes: page.map(({ uploadedBytes }) => uploadedBytes),
-    downloadedBytes: page.map(({ downloadedBytes }) => downloadedBytes),
-    announces: page.map(({ announces }) => announces),
-    seenSecondsAgo: page.map(({ seenSecondsAgo }) => seenSecondsAgo ?? -1),
-    imported: page.map(({ isImported }) => isImported),
-    canDownload: page.map(({ canDownload }) => canDownload),
+    names: page.map(({ name }) => name).join('\n'),
+    infoHashes: toColumn(page, ({ infoHash }) => (infoHash ? new Uint8Array(infoHash) : ANY_TORRENT)),
+    expiresAt: toColumn(page, ({ expirySeconds }) => expirySeconds),
+    maxPeers: toColumn(page, ({ maxPeers }) => maxPeers),
+    createdAt: toColumn(page, ({ createdAtSeconds }) => createdAtSeconds),
+    peers: toColumn(page, ({ peers }) => peers),
+    uploadedBytes: toColumn(page, ({ uploadedBytes }) => uploadedBytes),
+    downloadedBytes: toColumn(page, ({ downloadedBytes }) => downloadedBytes),
+    announces: toColumn(page, ({ announces }) => announces),
+    seenSecondsAgo: toColumn(page, ({ seenSecondsAgo }) => seenSecondsAgo ?? -1),
+    imported: toColumn(page, ({ isImported }) => isImported),
+    canDownload: toColumn(page, ({ canDownload }) => canDownload),
   }
 }
 

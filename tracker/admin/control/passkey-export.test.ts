@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { PasskeyOrder } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { runAtOnce } from '@skep/wire/steps.ts'
 import { passkeyImportEntry, revokeCredentialEntry } from '../../swarm/credentials/credential-entry.ts'
 import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'
-import { MAX_CREDENTIALS, tableLimitsForMemory } from '../../swarm/table/layout.ts'
+import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { PasskeyExports } from './passkey-export.ts'
-import { nameKeyOf } from './passkey-order.ts'
+import { PasskeySorter } from './passkey-order.ts'
 
-/** More than two runs. */
+/** Several pages. */
 const COUNT = 8500
 const names = Array.from({ length: COUNT }, (_, i) => `user${(i * 7919) % COUNT}`)
 const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
@@ -29,6 +30,12 @@ async function withTotals(page) {
   return page.map((passkey) => ({ ...passkey, uploadedBytes: uploadOf(passkey.name) }))
 }
 
+function sortedNames(passkeys, order) {
+  const sorter = new PasskeySorter(order, passkeys.length)
+  for (let i = passkeys.length - 1; i >= 0; i--) sorter.add(i, passkeys[i])
+  return Array.from(runAtOnce(sorter.sort()), (i) => passkeys[i].name)
+}
+
 test('names sort without regard to case and accents, and by the value of their numbers', () => {
   const sorted = [
     '9',
@@ -42,11 +49,30 @@ test('names sort without regard to case and accents, and by the value of their n
     'user9',
     'user010',
     'user11a',
+    'user99999999',
+    'user100000000',
+    'user9000000000',
+    'user10000000000',
     'userx',
   ]
   assert.deepEqual(
-    sorted.toReversed().sort((a, b) => (nameKeyOf(a) < nameKeyOf(b) ? -1 : 1)),
+    sortedNames(
+      sorted.map((name) => ({ name })),
+      PasskeyOrder.UNSPECIFIED,
+    ),
     sorted,
+  )
+})
+
+test('ranks sort by their value, and the longest names by their last character', () => {
+  const ratios = [0, 0.001, 0.5, 1, 300, 2 ** 53]
+  const byRatio = ratios.map((uploadedBytes, i) => ({ name: `${9 - i}`, uploadedBytes, downloadedBytes: 1 }))
+  const withoutRatio = ['1', '2'].map((last) => ({ name: `${'a1'.repeat(15)}a${last}`, downloadedBytes: 0 }))
+  assert.equal(sortedNames(byRatio, PasskeyOrder.UP).join(''), '456789')
+  const all = [...byRatio, ...withoutRatio]
+  assert.deepEqual(
+    sortedNames(all, PasskeyOrder.RATIO),
+    all.map(({ name }) => name),
   )
 })
 
@@ -65,17 +91,19 @@ test('sorts by the totals of all shards and then by name, and skips a revoked pa
   assert.deepEqual(listed, expected)
 })
 
-test('refuses a fifth listing of a full table until another call has ended', async () => {
-  const full = bootstrappedTable(tableLimitsForMemory(16 << 20, false)).store
-  full.credentials.state.count = MAX_CREDENTIALS
-  const passkeyExports = new PasskeyExports(withTotals)
+test('a new listing takes the memory of the one that has been stalled longest, or of one that ended', async () => {
+  const passkeyExports = new PasskeyExports(withTotals, 3 * COUNT)
   const start = async () => {
     const call = new AbortController()
-    await passkeyExports.pagesOf(full, PasskeyOrder.UNSPECIFIED, call.signal).next()
-    return call
+    const pages = passkeyExports.pagesOf(store, PasskeyOrder.UNSPECIFIED, call.signal)
+    await pages.next()
+    return { call, pages }
   }
-  const [first] = await Promise.all([start(), start(), start(), start()])
-  await assert.rejects(start(), /cannot list the passkeys: .* try again when one has ended/)
-  first.abort()
-  await start()
+  const [active, stalled, ended] = [await start(), await start(), await start()]
+  await active.pages.next()
+  const fourth = await start()
+  await assert.rejects(stalled.pages.next(), /listing is incomplete: it was not read/)
+  await ended.pages.next()
+  ended.call.abort()
+  for (const { pages } of [await start(), active, fourth]) await Array.fromAsync(pages)
 })

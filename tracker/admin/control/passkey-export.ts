@@ -1,103 +1,95 @@
-// Serves ExportPasskeys, which streams all passkeys in order. It is a merge sort: short runs are sorted one
-// at a time, and merged while the client reads, so no step keeps the thread from its announces for long. A
-// run holds only numbers and ranks, and its passkeys are read again when their turn comes.
+// Serves ExportPasskeys, which streams all passkeys in order. It sorts them in steps, so that the thread goes
+// on with its announces. A listing then holds only their numbers, and reads each passkey when its turn comes.
 
 import { setImmediate } from 'node:timers/promises'
 import { Code, ConnectError } from '@connectrpc/connect'
+import { limitConcurrency } from '@skep/runtime/concurrency.ts'
+import { runInSteps } from '@skep/runtime/steps.ts'
 import { PasskeyOrder } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { type Credential, CredentialLookup, readCredentialPage } from '../../swarm/credentials/credentials.ts'
+import { type Credential, CredentialLookup, isHidden } from '../../swarm/credentials/credentials.ts'
+import { CREDENTIAL } from '../../swarm/records/credential.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { compareSortKeys, nameKeyOf, rankOf, type SortKey } from './passkey-order.ts'
+import { PasskeySorter } from './passkey-order.ts'
 
 /** Adds the usage on the other shards to credentials. */
 export type WithTotals = (credentials: readonly Credential[]) => Promise<readonly Credential[]>
 
 const PASSKEYS_PER_PAGE = 1000
-const PAGES_PER_RUN = 4
-/** The limit for all open exports together, which is four full tables. Each passkey takes 12 bytes. */
-const MAX_HELD_PASSKEYS = 4_400_000
-
-type Run = { readonly numbers: Uint32Array; readonly ranks: Float64Array; next: number }
-/** The first passkey of a run that is still to be sent. */
-type Head = SortKey & { readonly passkey: Credential; readonly run: Run }
+/** The limit for all open listings together, which is twelve full tables. Each passkey takes 4 bytes. */
+const MAX_HELD_PASSKEYS = 13_200_000
 
 export class PasskeyExports {
   private readonly withTotals: WithTotals
-  private heldPasskeys = 0
+  private readonly maxHeldPasskeys: number
+  /** The sorted numbers of each call. The call whose client has read nothing for the longest comes first. */
+  private readonly listings = new Map<AbortSignal, Uint32Array>()
+  /** A sort takes 72 bytes for each passkey. */
+  private readonly runExclusively = limitConcurrency(1)
 
-  constructor(withTotals: WithTotals) {
+  constructor(withTotals: WithTotals, maxHeldPasskeys = MAX_HELD_PASSKEYS) {
     this.withTotals = withTotals
+    this.maxHeldPasskeys = maxHeldPasskeys
   }
 
-  /** Yields each passkey that exists throughout once. `signal` must abort when the call ends. */
+  /** Yields each passkey that exists throughout once. `call` must abort when the call ends. */
   async *pagesOf(
     store: Store,
     order: PasskeyOrder,
-    signal: AbortSignal,
+    call: AbortSignal,
   ): AsyncGenerator<readonly Credential[]> {
-    signal.throwIfAborted()
-    this.reserve(store.credentials.state.count, signal)
-    const lookup = new CredentialLookup(store)
-    const heads: Head[] = []
-    for await (const run of this.sortedRunsOf(store, order, signal)) insertNextHead(heads, run, lookup)
-    for (; heads.length > 0; await setImmediate()) {
-      const page: Credential[] = []
-      while (page.length < PASSKEYS_PER_PAGE && heads.length > 0) {
-        const { passkey, run } = heads.pop()!
-        page.push(passkey)
-        insertNextHead(heads, run, lookup)
-      }
-      yield await this.withTotals(page)
+    const count = await this.runExclusively(() => this.open(store, order, call))
+    for (let first = 0; first < count; first += PASSKEYS_PER_PAGE) {
+      yield await this.read(store, this.numbersOf(call).slice(first, first + PASSKEYS_PER_PAGE))
+      await setImmediate()
     }
   }
 
-  private reserve(count: number, signal: AbortSignal): void {
-    if (this.heldPasskeys + count > MAX_HELD_PASSKEYS)
+  /** Sorts the passkeys, and returns their number. */
+  private async open(store: Store, order: PasskeyOrder, call: AbortSignal): Promise<number> {
+    const { listings } = this
+    const slotCount = store.credentials.state.highWater
+    const sorter = new PasskeySorter(order, slotCount)
+    const lookup = new CredentialLookup(store)
+    const { record } = lookup
+    for (let slot = 0; slot < slotCount; await setImmediate()) {
+      call.throwIfAborted()
+      const ranked: number[] = []
+      for (const end = Math.min(slotCount, slot + PASSKEYS_PER_PAGE); slot < end; slot++) {
+        if (!lookup.loadSlot(slot) || record.kind !== 'passkey' || isHidden(store, record)) continue
+        if (order !== PasskeyOrder.UNSPECIFIED) ranked.push(record.number)
+        else sorter.addByName(record.number, record.memory.words, CREDENTIAL.offsets.name)
+      }
+      for (const passkey of await this.read(store, ranked)) sorter.add(passkey.number, passkey)
+    }
+    const numbers = await runInSteps(sorter.sort())
+    call.throwIfAborted()
+    while (listings.values().reduce((sum, { length }) => sum + length, numbers.length) > this.maxHeldPasskeys)
+      listings.delete(listings.keys().next().value!)
+    listings.set(call, numbers)
+    call.addEventListener('abort', () => listings.delete(call))
+    return numbers.length
+  }
+
+  private numbersOf(call: AbortSignal): Uint32Array {
+    const numbers = this.listings.get(call)
+    if (numbers === undefined)
       throw new ConnectError(
-        `cannot list the passkeys: unfinished listings hold ${this.heldPasskeys} of at most ${MAX_HELD_PASSKEYS}; try again when one has ended`,
+        'the listing is incomplete: it was not read while newer listings needed its memory; start it again',
         Code.ResourceExhausted,
       )
-    this.heldPasskeys += count
-    signal.addEventListener('abort', () => {
-      this.heldPasskeys -= count
-    })
+    this.listings.delete(call)
+    this.listings.set(call, numbers)
+    return numbers
   }
 
-  private async *sortedRunsOf(store: Store, order: PasskeyOrder, signal: AbortSignal): AsyncGenerator<Run> {
-    const keys: (SortKey & { readonly number: number })[] = []
-    for (let slot = 0, isLast = false; !isLast; await setImmediate()) {
-      signal.throwIfAborted()
-      const { credentials, nextPageSlot } = readCredentialPage(store, 'passkey', slot, PASSKEYS_PER_PAGE)
-      const needsTotals = order !== PasskeyOrder.UNSPECIFIED
-      for (const passkey of needsTotals ? await this.withTotals(credentials) : credentials)
-        keys.push({ rank: rankOf(passkey, order), nameKey: nameKeyOf(passkey.name), number: passkey.number })
-      slot = nextPageSlot
-      isLast = slot === 0
-      if (!isLast && keys.length < PAGES_PER_RUN * PASSKEYS_PER_PAGE) continue
-      const sorted = keys.splice(0).sort(compareSortKeys)
-      yield {
-        numbers: new Uint32Array(sorted.map(({ number }) => number)),
-        ranks: new Float64Array(sorted.map(({ rank }) => rank)),
-        next: 0,
-      }
+  /** Returns the passkeys that still exist, with their totals. */
+  private async read(store: Store, numbers: Iterable<number>): Promise<readonly Credential[]> {
+    const lookup = new CredentialLookup(store)
+    const page: Credential[] = []
+    for (const number of numbers) {
+      const passkey = lookup.findByNumber(number)
+      if (passkey !== null) page.push(passkey)
     }
-  }
-}
-
-/** Adds the next passkey of a run that still exists to `heads`, which are in descending order. */
-function insertNextHead(heads: Head[], run: Run, lookup: CredentialLookup): void {
-  while (run.next < run.numbers.length) {
-    const rank = run.ranks[run.next]!
-    const passkey = lookup.findByNumber(run.numbers[run.next++]!)
-    if (passkey === null) continue
-    const head = { rank, nameKey: nameKeyOf(passkey.name), passkey, run }
-    let low = 0
-    for (let high = heads.length; low < high;) {
-      const middle = (low + high) >>> 1
-      if (compareSortKeys(heads[middle]!, head) >= 0) low = middle + 1
-      else high = middle
-    }
-    heads.splice(low, 0, head)
-    return
+    return page.length === 0 ? page : await this.withTotals(page)
   }
 }

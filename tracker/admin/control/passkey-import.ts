@@ -20,12 +20,11 @@ import {
   passkeyImportStatusOf,
   STALLED_IMPORT_TIMEOUT_SECONDS,
 } from '../../swarm/credentials/passkey-import.ts'
+import { copyWords } from '../../swarm/records/record.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { MAX_IMPORT_ROWS_PER_CALL } from './columns.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './table-editor.ts'
-
-/** Maximum number of rows per call. Their log entry has at most about 330 KB. */
-export const MAX_IMPORT_ROWS_PER_CALL = 2000
 
 export type ImportRow = ImportRowOptions & {
   readonly name: string
@@ -79,13 +78,14 @@ export async function importPasskeyBatch(
   const status = () => passkeyImportStatusOf(store)
   const stage = (hashed: HashedRows, opens: boolean) =>
     commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, ...hashed, createdAtSeconds }))
-  const discard = async (): Promise<AdminChangeResult> => {
+  /** Discards this import if it is open, and takes the remaining steps of any. */
+  const finish = async (): Promise<AdminChangeResult> => {
     let result: AdminChangeResult = { kind: 'done' }
-    while (result.kind === 'done' && (status().openId === id || status().isDiscarding))
+    while (result.kind === 'done' && (status().openId === id || status().isFinishing))
       result = await commitEntry(passkeyImportEntry({ action: 'discard', id }))
     return result
   }
-  if (isFirst) await discard()
+  if (isFirst) await finish()
   // Commit an empty batch to open the import. If this replica does not know a continued import, the same
   // entry fails on a follower and makes a new leader apply all earlier entries.
   if (status().openId !== id) {
@@ -96,7 +96,7 @@ export async function importPasskeyBatch(
   const checked = checkAndHashRows(store, rows, status().stagedUpdates)
   if ('kind' in checked) {
     // Only the leader can discard the import. A follower's refusal makes the client resend the batch to it.
-    const discarded = await discard()
+    const discarded = await finish()
     if (discarded.kind === 'refused') return discarded
     return { ...checked, reason: `${checked.reason}; nothing was imported` }
   }
@@ -108,8 +108,12 @@ export async function importPasskeyBatch(
   if (status().openId !== id) return IMPORT_NOT_OPEN
   if (!isLast) return progress
   const committed = await commitEntry(passkeyImportEntry({ action: 'commit', id }))
-  if (status().lastCommittedId === id) return progress
-  return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
+  if (status().lastCommittedId !== id) return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
+  if ((await finish()).kind === 'done') return progress
+  return {
+    kind: 'unknown',
+    reason: 'the import was committed, but its last changes may take a few seconds more',
+  }
 }
 
 /** Opens, stages and commits an import together, so that a failing leader cannot leave it open. */
@@ -124,7 +128,7 @@ async function importInOneEntry(
   do {
     const discarded = await commitEntry(passkeyImportEntry({ action: 'discard', id }))
     if (discarded.kind !== 'done') return discarded
-  } while (passkeyImportStatusOf(store).isDiscarding)
+  } while (passkeyImportStatusOf(store).isFinishing)
   if (passkeyImportStatusOf(store).openId !== 0) return ANOTHER_IMPORT_IS_OPEN
   const checked = checkAndHashRows(store, rows, 0)
   if ('kind' in checked)
@@ -156,7 +160,7 @@ function checkAndHashRows(
   if (rows.length > MAX_IMPORT_ROWS_PER_CALL)
     return {
       kind: 'invalid',
-      reason: `a call has ${rows.length} rows, but the maximum is ${MAX_IMPORT_ROWS_PER_CALL}`,
+      reason: `a call has too many rows: the maximum is ${MAX_IMPORT_ROWS_PER_CALL}`,
     }
   const lookup = new CredentialLookup(store)
   const options: ImportRowOptions[] = []
@@ -164,7 +168,7 @@ function checkAndHashRows(
   const hash = new Int32Array(PASSKEY_HASH_WORDS)
   const hashes = new Int32Array(rows.length * PASSKEY_HASH_WORDS)
   const [names, revokedNames] = [[] as string[], [] as string[]]
-  const [seenNames, seenPasskeys] = [new Set<string>(), new Set<string>()]
+  const [seenNames, seenPasskeys] = [new SeenTexts(), new SeenTexts()]
   let freeSlots = MAX_CREDENTIALS - store.credentials.state.count
   let i = 0
   const failure = (kind: 'invalid' | 'full', problem: string) => ({
@@ -179,12 +183,10 @@ function checkAndHashRows(
     if (invalid !== null) return failure('invalid', invalid)
     if (passkey === '') hash.fill(0)
     else hashPasskeyText(passkey, hash)
-    const repeated = seenNames.has(name)
-      ? 'repeated name'
-      : seenPasskeys.has(passkey)
-        ? 'repeated passkey'
-        : null
-    const effect = repeated ?? effectOfImportRow(lookup, name, hash, rowOptions)
+    let effect = effectOfImportRow(lookup, name, hash, rowOptions)
+    const { nameHash } = lookup
+    if (seenNames.has(name, nameHash)) effect = 'repeated name'
+    else if (seenPasskeys.has(passkey, hash[0]!)) effect = 'repeated passkey'
     if (!reinstate && revivesPasskey(lookup, effect, name, hash)) {
       revokedNames.push(name)
       continue
@@ -195,10 +197,10 @@ function checkAndHashRows(
       return failure('full', `one import can change ${MAX_UPDATES_PER_IMPORT} existing passkeys, so split it`)
     if ((isAddition(effect) || isUpdate(effect)) && --freeSlots < 0)
       return failure('full', `the limit of ${MAX_CREDENTIALS} credentials is reached`)
-    seenNames.add(name)
-    if (passkey !== '') seenPasskeys.add(passkey)
+    seenNames.add(name, nameHash)
+    if (passkey !== '') seenPasskeys.add(passkey, hash[0]!)
     if (effect === 'unchanged') continue
-    hashes.set(hash, names.length * PASSKEY_HASH_WORDS)
+    copyWords(hash, 0, hashes, names.length * PASSKEY_HASH_WORDS, PASSKEY_HASH_WORDS)
     names.push(name)
     options.push(rowOptions)
   }
@@ -209,6 +211,21 @@ function checkAndHashRows(
     hashes: Buffer.from(hashes.buffer, 0, names.length * PASSKEY_HASH_BYTES).toString('base64'),
   }
   return { hashed, revokedNames }
+}
+
+/** A set of texts whose hashes are known. A `Set` of the texts would take a fifth of the leader's time. */
+class SeenTexts {
+  private readonly hashes = new Set<number>()
+  private readonly texts: string[] = []
+
+  add(text: string, hash: number): void {
+    this.hashes.add(hash)
+    this.texts.push(text)
+  }
+
+  has(text: string, hash: number): boolean {
+    return this.hashes.has(hash) && this.texts.includes(text)
+  }
 }
 
 /**

@@ -34,9 +34,7 @@ export function confirmingClient(
     const name = method.name as ControlMethod
     const { hasPreview } = CONTROL_METHODS[name]
     const { preview } = hasPreview ? await call({ ...request, dryRun: true }) : {}
-    // The rows of an import already have their JSON form, and converting a million would take seconds.
-    const { rows, ...others } = request as { rows?: unknown }
-    const json = { ...(toJson(method.input, create(method.input, others as never)) as object), rows }
+    const json = toJson(method.input, create(method.input, request as never)) as object
     const warning = describeConsequences(name, json, preview).join(' ')
     if (warning === '' || (preview === undefined && confirmedWarnings.has(warning))) return
     warn(warning)

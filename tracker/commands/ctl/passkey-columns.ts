@@ -4,9 +4,7 @@
 export const FIELDS = ['name', 'passkey', 'max_peers', 'can_download'] as const
 export type Field = (typeof FIELDS)[number]
 
-/** The line of a row, and the offset of its first byte. */
-export type Position = { readonly line: number; readonly offset: number }
-export type TableRow = Position & { readonly cells: readonly string[] }
+export type TableRow = { readonly line: number; readonly cells: readonly string[] }
 /** A row that cannot be imported. `problem` never contains a passkey. */
 export type BadRow = { readonly line: number; readonly problem: string }
 
@@ -113,7 +111,7 @@ function columnsTitled(field: Field, cells: readonly string[]): number[] {
 
 /** True if a cell looks like a generated secret. */
 function isRandom(cell: string): boolean {
-  return /^[A-Za-z\d]{20,}$|^[\w-]{32,}$/.test(cell) && !WORDS.test(cell)
+  return cell.length >= 20 && /^[A-Za-z\d]{20,}$|^[\w-]{32,}$/.test(cell) && !WORDS.test(cell)
 }
 
 /** Also true for the short hex passkeys of older sites. */

@@ -6,9 +6,14 @@ import { textOf } from '@skep/runtime/files/user-file.ts'
 import { FILE_STYLE, fileOf } from '@skep/testing/file-styles.ts'
 import * as fc from 'fast-check'
 import { ignoredColumnsOf } from './passkey-columns.ts'
-import { parsePasskeyCsv } from './passkey-csv.ts'
+import { readPasskeyCsv } from './passkey-csv.ts'
 
 const KEY = '5ec4e70123456789abcdef0123456789'
+
+function parsePasskeyCsv(text: string) {
+  const rows = []
+  return { ...readPasskeyCsv(text, (row) => rows.push(row)), rows }
+}
 
 test('reads back a table that was written in any style', () => {
   const user = fc.record({

@@ -13,50 +13,45 @@ import {
   FIELDS,
   findColumns,
   isHeader,
-  type Position,
   type TableRow,
 } from './passkey-columns.ts'
 
-export type PasskeyTable = {
+type PasskeyTable = {
   readonly delimiter: string
   /** Null if they are unclear, which `badRows` explains. */
   readonly columns: Columns | null
-  readonly rows: readonly ImportRow[]
   readonly badRows: readonly BadRow[]
 }
 
 const DELIMITERS = [',', ';', '\t']
 /** The header must be among this many rows with content. */
 const LEADING_ROWS = 20
-const PROGRESS_LINES = 10_000
 const MAX_ROW_BYTES = 1024 * 1024
 /** How MySQL, PostgreSQL, spreadsheets and sites write a boolean. */
 const [TRUE_TEXT, FALSE_TEXT] = [/^(1|1\.0|t|true|y|yes)$/i, /^(0|0\.0|f|false|n|no)$/i]
 /** Data frames write `3.0` in a column that has empty cells. */
-const WHOLE_NUMBER = /^(\d{1,7}(\.0)?)?$/
-const START: Position = { line: 1, offset: 0 }
-const [COMMENT_MARK, QUOTE, LINE_FEED] = Buffer.from('#"\n')
+const WHOLE_NUMBER = /^\d{1,7}(\.0)?$/
+const [COMMENT_MARK] = Buffer.from('#')
 
-/** Returns the rows of a table, and the reasons why others are bad. Lines are numbered from 1. */
-export function parsePasskeyCsv(text: string, onProgress?: (rowCount: number) => void): PasskeyTable {
+/** Passes on the rows of a table, and returns why others are bad. Lines are numbered from 1. */
+export function readPasskeyCsv(file: string, onRow: (row: ImportRow) => void): PasskeyTable {
   // With one kind of line end, the parser also counts the lines within a quoted cell correctly.
-  const bytes = Buffer.from(text.replaceAll(/\r\n?/g, '\n'))
-  const { delimiter, columns, firstRow } = findLayout(bytes)
-  if ('problem' in columns) return { delimiter, columns: null, rows: [], badRows: [columns] }
-  const [rows, badRows] = [[] as ImportRow[], [] as BadRow[]]
+  const text = file.replaceAll('\r\n', '\n').replaceAll('\r', '\n')
+  const { delimiter, columns, firstLine } = findLayout(text)
+  if ('problem' in columns) return { delimiter, columns: null, badRows: [columns] }
+  const badRows: BadRow[] = []
   const { header } = columns
   const failure = forEachRow(
-    bytes,
+    text,
     delimiter,
-    header ?? firstRow,
+    header?.line ?? firstLine,
     MAX_CREDENTIALS + LEADING_ROWS,
     (row, isMarked) => {
       // Exports that were joined have their header more than once.
       if (header && isSameRow(row, header)) return
-      if (row.line % PROGRESS_LINES === 0) onProgress?.(rows.length)
       const read = readRow(row, columns)
       if (!isMarked && 'problem' in read) badRows.push(read)
-      else if (!isMarked && 'name' in read) rows.push(read)
+      else if (!isMarked && 'name' in read) onRow(read)
       else if ('name' in read || !isComment(row))
         badRows.push({
           line: row.line,
@@ -65,20 +60,20 @@ export function parsePasskeyCsv(text: string, onProgress?: (rowCount: number) =>
         })
     },
   )
-  return { delimiter, columns, rows, badRows: failure === null ? badRows : [...badRows, failure] }
+  return { delimiter, columns, badRows: failure === null ? badRows : [...badRows, failure] }
 }
 
 /** Prefers the delimiter that yields a header, and otherwise the one that splits the most rows. */
-function findLayout(bytes: Buffer): { delimiter: string; columns: Columns | BadRow; firstRow: Position } {
+function findLayout(text: string): { delimiter: string; columns: Columns | BadRow; firstLine: number } {
   const layouts = DELIMITERS.map((delimiter) => {
     const all: TableRow[] = []
-    forEachRow(bytes, delimiter, START, LEADING_ROWS, (row, isMarked) => {
+    forEachRow(text, delimiter, 1, LEADING_ROWS, (row, isMarked) => {
       if (!isMarked || !isComment(row) || isHeader(row)) all.push(row)
     })
     const columns = findColumns(all)
     const splitRows = all.filter(({ cells }) => cells.length > 1).length
     const rank = 'header' in columns && columns.header ? LEADING_ROWS + 1 : splitRows
-    return { delimiter, columns, firstRow: all[0] ?? START, rank }
+    return { delimiter, columns, firstLine: all[0]?.line ?? 1, rank }
   })
   return layouts.reduce((best, other) => (other.rank > best.rank ? other : best))
 }
@@ -92,44 +87,50 @@ function isComment({ cells }: TableRow): boolean {
 }
 
 /**
- * Visits up to `maxRows` rows with content. `isMarked` is true if the line begins with `#`. Returns why it
- * stopped before the end, or null.
+ * Visits up to `maxRows` rows with content, from `firstLine` on. `isMarked` is true if the line begins with
+ * `#`. Returns why it stopped before the end, or null.
  */
 function forEachRow(
-  bytes: Buffer,
+  text: string,
   delimiter: string,
-  from: Position,
+  firstLine: number,
   maxRows: number,
   visit: (row: TableRow, isMarked: boolean) => void,
 ): BadRow | null {
-  let [line, offset, count] = [from.line, from.offset, 0]
-  const onRecord = (record: string[], nextLine: number, nextOffset: number): null => {
-    const cells = record.map((cell) => cell.trim())
-    if (cells.some(Boolean)) {
-      if (++count > maxRows) throw new TooManyRows()
-      visit({ line, offset, cells }, bytes[offset] === COMMENT_MARK)
-    }
-    line = nextLine
-    offset = nextOffset
-    return null
+  let [line, count] = [1, 0]
+  const onCells = (cells: string[], isMarked: boolean): void => {
+    if (line < firstLine || !cells.some(Boolean)) return
+    if (++count > maxRows) throw new TooManyRows()
+    visit({ line, cells }, isMarked)
   }
   try {
-    // The lines before the first quotation mark need no parser, which takes five times as long as a split.
-    const quoteAt = bytes.indexOf(QUOTE!, offset)
-    for (let end = bytes.indexOf(LINE_FEED!, offset); end >= 0; end = bytes.indexOf(LINE_FEED!, offset)) {
-      if ((quoteAt >= 0 && quoteAt < end) || end - offset > MAX_ROW_BYTES) break
-      onRecord(bytes.toString('utf8', offset, end).split(delimiter), line + 1, end + 1)
+    // The parser takes ten times as long, so it begins at the first line that needs it.
+    let at = 0
+    for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n', at)) {
+      const cells = splitSimpleLine(text.slice(at, end), delimiter)
+      if (cells === null) break
+      onCells(cells, text.charCodeAt(at) === COMMENT_MARK)
+      line++
+      at = end + 1
     }
-    const rest = { line, offset }
-    parse(bytes.subarray(offset), {
+    const [rest, restLine] = [Buffer.from(text.slice(at)), line]
+    let offset = 0
+    parse(rest, {
       delimiter,
       record_delimiter: '\n',
       trim: true,
       relax_quotes: true,
       relax_column_count: true,
       max_record_size: MAX_ROW_BYTES,
-      on_record: (record: string[], { lines, bytes }) =>
-        onRecord(record, rest.line + lines, rest.offset + bytes),
+      on_record(record: string[], { lines, bytes }) {
+        onCells(
+          record.map((cell) => cell.trim()),
+          rest[offset] === COMMENT_MARK,
+        )
+        line = restLine + lines
+        offset = bytes
+        return null
+      },
     })
     return null
   } catch (error) {
@@ -144,6 +145,21 @@ function forEachRow(
 
 class TooManyRows extends Error {}
 
+/** Returns the trimmed cells of a line, or null if it may be too long or a quotation mark is inside a cell. */
+function splitSimpleLine(line: string, delimiter: string): string[] | null {
+  if (line.length > MAX_ROW_BYTES / 3) return null
+  const hasQuote = line.includes('"')
+  const cells: string[] = []
+  for (let at = 0, end = 0; end >= 0; at = end + 1) {
+    end = line.indexOf(delimiter, at)
+    const cell = line.slice(at, end < 0 ? line.length : end)
+    const isQuoted = hasQuote && cell.includes('"')
+    if (isQuoted && !/^"[^"]*"$/.test(cell)) return null
+    cells.push((isQuoted ? cell.slice(1, -1) : cell).trim())
+  }
+  return cells
+}
+
 function readRow({ line, cells }: TableRow, { header, indexOf }: Columns): ImportRow | BadRow {
   const width = cells.findLastIndex(Boolean) + 1
   if (header !== null && width > header.cells.length)
@@ -157,7 +173,8 @@ function readRow({ line, cells }: TableRow, { header, indexOf }: Columns): Impor
   const [maxPeers, canDownload] = [cellAt(cells, indexOf.max_peers), cellAt(cells, indexOf.can_download)]
   const misfit = explainMisfit(rawName, passkey)
   if (misfit !== null) return { line, problem: misfit }
-  if (!WHOLE_NUMBER.test(maxPeers)) return { line, problem: 'max_peers must be a whole number, or empty' }
+  if (maxPeers !== '' && !WHOLE_NUMBER.test(maxPeers))
+    return { line, problem: 'max_peers must be a whole number, or empty' }
   if (canDownload !== '' && !TRUE_TEXT.test(canDownload) && !FALSE_TEXT.test(canDownload))
     return { line, problem: 'can_download must be 1, 0 or empty' }
   const name = rawName.normalize()

@@ -6,6 +6,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { freePort } from '@skep/testing/harness/ports.ts'
+import { CONSEQUENCE_MESSAGES } from '@skep/wire/tracker/consequences.ts'
 import { ROOT_TOKEN, startControlApiFixture } from '../../admin/control/fixtures/fixture.ts'
 import { Authenticator } from '../../announce/auth/authenticator.ts'
 import { PresentedCredential } from '../../announce/auth/presented-credential.ts'
@@ -62,6 +63,22 @@ test('imported passkeys are valid, are never stored or logged in plain text, and
     /^imported 1 passkey; 2498 already existed; skipped 2\n.*revoked passkeys of user1, user2400;/,
   )
   assert.deepEqual([1, 2400, 2500].map(passkeyOf).map(isValid), [false, false, true])
+})
+
+test('the first rows of a long file keep their lines and rules, and are confirmed like the last', async (t) => {
+  const { root, run, importLines } = await setUp(t)
+  const rows = csvRows(2001).map((row, i) => `${row},${['3,', ',0', '0,1'][i] ?? ','}`)
+  const { text } = await importLines([...rows.slice(0, 5), '', rows[0], ...rows.slice(5)])
+  assert.match(text, /line 7: the name user0 is also on an earlier line/)
+  const [warning] = (await importLines(rows)).text.split('\n')
+  assert.equal(warning, `skep: ${CONSEQUENCE_MESSAGES.losses.peersOutsideRules()}`)
+  const listed = JSON.parse((await run('passkeys', '--json')).text)
+  assert.deepEqual(
+    [0, 1, 2, 1999].map((i) => `${listed[i].name} ${listed[i].maxPeers} ${listed[i].canDownload}`),
+    ['user0 3 true', 'user1 null false', 'user2 null true', 'user1999 null true'],
+  )
+  const columns = { names: 'ada\nbob', passkeys: passkeyOf(9000) }
+  await assert.rejects(root.stagePasskeys({ columns }), /a passkey for each name/)
 })
 
 test('uses a replica from --fallback if the selected one is down, without a data directory', async (t) => {

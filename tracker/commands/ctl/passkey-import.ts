@@ -8,10 +8,16 @@ import { showProgress } from '@skep/runtime/terminal/streams.ts'
 import { formatColumns } from '@skep/runtime/terminal/table.ts'
 import { formatCount, formatNumber } from '@skep/wire/format.ts'
 import { PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { MAX_IMPORT_ROWS_PER_CALL } from '../../admin/control/passkey-import.ts'
+import {
+  type ImportColumns,
+  MAX_IMPORT_ROWS_PER_CALL,
+  toImportColumns,
+  toImportRows,
+} from '../../admin/control/columns.ts'
+import type { ImportRow } from '../../admin/control/passkey-import.ts'
 import { REVOKED_PASSKEYS_VERSION } from '../../swarm/table/cluster-version.ts'
 import { type Columns, FIELDS, ignoredColumnsOf } from './passkey-columns.ts'
-import { type PasskeyTable, parsePasskeyCsv } from './passkey-csv.ts'
+import { readPasskeyCsv } from './passkey-csv.ts'
 import type { CtlContext } from './subcommand.ts'
 
 /** Enough for the most passkeys that a cluster can have, with a few other columns. */
@@ -24,14 +30,12 @@ export async function importPasskeys(context: CtlContext, file: string): Promise
   const { client, options, printToStderr, printResult } = context
   const name = file === '-' ? 'standard input' : file
   const report = (text: string): void => printToStderr(`${name}: ${sanitizeForTerminal(text)}`)
-  const table = parsePasskeyCsv(await readTextFile(file, MAX_TABLE_BYTES), (count) =>
-    showProgress(`checked ${formatCount(count, 'row')}`),
-  )
-  const { columns, rows, badRows } = table
+  const table = readTable(context, await readTextFile(file, MAX_TABLE_BYTES))
+  const { columns, rowCount, badRows } = table
   const ignored = columns === null ? [] : ignoredColumnsOf(columns)
   if (ignored.length > 0) report(`ignoring the column${ignored.length > 1 ? 's' : ''} ${ignored.join(', ')}`)
   for (const { line, problem } of badRows.slice(0, MAX_REPORTED_ROWS)) report(`line ${line}: ${problem}`)
-  if (columns === null || rows.length === 0 || badRows.length > 0) {
+  if (columns === null || rowCount === 0 || badRows.length > 0) {
     const found = badRows.length > 0 ? formatCount(badRows.length, 'bad row') : 'no rows with a user'
     throw new ExitError(`${name} has ${found}; nothing was imported`)
   }
@@ -39,7 +43,7 @@ export async function importPasskeys(context: CtlContext, file: string): Promise
 
   const { passkeys: mode, raft } = await client.status({})
   const { importedCount, changedCount: changed, revokedNames: revoked } = await sendRows(context, table)
-  const [imported, unchanged] = [importedCount - changed, rows.length - importedCount - revoked.length]
+  const [imported, unchanged] = [importedCount - changed, rowCount - importedCount - revoked.length]
   printResult(
     { imported, changed, unchanged, revoked },
     [
@@ -61,22 +65,39 @@ export async function importPasskeys(context: CtlContext, file: string): Promise
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
 }
 
+type PasskeyTable = ReturnType<typeof readTable>
+
+/** Keeps the rows in the columns of their calls, which take a fraction of the memory of objects. */
+function readTable({ options }: CtlContext, text: string) {
+  const flags = { replace: options.replace === true, reinstate: options.reinstate === true }
+  const [batches, rows] = [[] as ImportColumns[], [] as ImportRow[]]
+  let rowCount = 0
+  const table = readPasskeyCsv(text, (row) => {
+    rowCount++
+    if (rows.push(row) < MAX_IMPORT_ROWS_PER_CALL) return
+    batches.push(toImportColumns(rows.splice(0), flags))
+    showProgress(`checked ${formatCount(rowCount, 'row')}`)
+  })
+  if (rows.length > 0) batches.push(toImportColumns(rows, flags))
+  return { ...table, batches, rowCount }
+}
+
 /** Shows where each field is taken from, and the first rows with the length of their passkeys. */
 function printPreview(
   { printResult }: CtlContext,
-  { delimiter, rows }: PasskeyTable,
+  { delimiter, batches, rowCount }: PasskeyTable,
   columns: Columns,
 ): void {
   const { header, indexOf } = columns
   const sources = FIELDS.map(
     (field) => (header ? header.cells[indexOf[field]] : `column ${indexOf[field] + 1}`) ?? null,
   )
-  const firstRows = rows
+  const firstRows = toImportRows(batches[0]!)!
     .slice(0, PREVIEWED_ROWS)
-    .map(({ passkey, ...row }) => ({ ...row, passkeyLength: passkey.length }))
+    .map(({ passkey, replace, reinstate, ...row }) => ({ ...row, passkeyLength: passkey.length }))
   printResult(
     {
-      rows: rows.length,
+      rows: rowCount,
       delimiter,
       headerLine: header?.line ?? null,
       columns: Object.fromEntries(FIELDS.map((field, i) => [field, sources[i]])),
@@ -98,34 +119,25 @@ function printPreview(
           canDownload === undefined ? '-' : canDownload ? 'yes' : 'no',
         ]),
       ]),
-      `read ${formatCount(rows.length, 'row')}; nothing was imported or compared with the cluster`,
+      `read ${formatCount(rowCount, 'row')}; nothing was imported or compared with the cluster`,
     ],
   )
 }
 
 /** Sends the rows as one import. */
-async function sendRows({ client, options }: CtlContext, table: PasskeyTable) {
-  const [replace, reinstate] = [options.replace === true, options.reinstate === true]
+async function sendRows({ client }: CtlContext, { batches, rowCount }: PasskeyTable) {
   const revokedNames: string[] = []
-  for (let importId = 0, end = MAX_IMPORT_ROWS_PER_CALL; ; end += MAX_IMPORT_ROWS_PER_CALL) {
-    const rows = table.rows
-      .slice(end - MAX_IMPORT_ROWS_PER_CALL, end)
-      .map(({ line, name, passkey, maxPeers, canDownload }) => ({
-        line,
-        name,
-        passkey,
-        maxPeers,
-        canDownload,
-        replace,
-        reinstate,
-      }))
-    if (end >= table.rows.length) {
-      const last = await client.importPasskeys({ importId, rows })
-      return { ...last, revokedNames: [...revokedNames, ...last.revokedNames] }
-    }
-    const staged = await client.stagePasskeys({ importId, rows })
-    revokedNames.push(...staged.revokedNames)
+  let importId = 0
+  for (const [i, columns] of batches.slice(0, -1).entries()) {
+    let staged = await client.stagePasskeys({ importId, columns })
     importId = staged.importId
-    showProgress(`sent ${formatNumber(end)} of ${formatCount(table.rows.length, 'row')}`)
+    // During an upgrade, the leader may still run a release without columns.
+    if (!staged.readColumns) staged = await client.stagePasskeys({ importId, rows: toImportRows(columns)! })
+    revokedNames.push(...staged.revokedNames)
+    showProgress(
+      `sent ${formatNumber((i + 1) * MAX_IMPORT_ROWS_PER_CALL)} of ${formatCount(rowCount, 'row')}`,
+    )
   }
+  const last = await client.importPasskeys({ importId, rows: toImportRows(batches.at(-1)!)! })
+  return { ...last, revokedNames: [...revokedNames, ...last.revokedNames] }
 }

@@ -11,8 +11,10 @@ import {
   type Passkey,
   PasskeyOrder,
 } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import { runAtOnce } from '@skep/wire/steps.ts'
 import type { ClusterClient } from '../../admin/client/client.ts'
-import { compareSortKeys, nameKeyOf, rankOf, shareRatioOf } from '../../admin/control/passkey-order.ts'
+import { itemOf } from '../../admin/control/columns.ts'
+import { PasskeySorter, shareRatioOf } from '../../admin/control/passkey-order.ts'
 import { formatExpiry, formatLastSeen, unixSecondsToIsoTime } from './lifetime.ts'
 import { fetchAllPasskeys } from './pagination.ts'
 import type { CtlContext } from './subcommand.ts'
@@ -27,7 +29,6 @@ const ORDERS = {
 }
 export const PASSKEY_SORT_KEYS = keysOf(ORDERS)
 const COLUMN_TITLES = ['name', 'torrent', 'expires', 'peers', 'down', 'up', 'ratio', 'last seen']
-const ANY_TORRENT = new Uint8Array()
 
 /** A `Passkey` message, or the same with plain numbers. */
 type Row = {
@@ -50,34 +51,35 @@ async function* pagesOf(client: ClusterClient, order: PasskeyOrder): AsyncGenera
   } catch (error) {
     if (!(error instanceof ConnectError) || error.code !== Code.Unimplemented) throw error
     // During an upgrade, the replica may still run a release that cannot sort.
-    yield (await fetchAllPasskeys(client))
-      .map((passkey) => ({ rank: rankOf(passkey, order), nameKey: nameKeyOf(passkey.name), passkey }))
-      .sort(compareSortKeys)
-      .map(({ passkey }) => passkey)
+    const passkeys = await fetchAllPasskeys(client)
+    const sorter = new PasskeySorter(order, passkeys.length)
+    for (const [i, passkey] of passkeys.entries()) sorter.add(i, passkey)
+    yield Array.from(runAtOnce(sorter.sort()), (i) => passkeys[i]!)
   }
 }
 
 function rowsOf(columns: ExportPasskeysResponse): Row[] {
-  return columns.names.map((name, i) => ({
+  return columns.names.split('\n').map((name, i) => ({
     name,
-    infoHash: columns.infoHashes[i] ?? ANY_TORRENT,
-    expiresAt: columns.expiresAt[i]!,
-    maxPeers: columns.maxPeers[i]!,
-    createdAt: columns.createdAt[i]!,
-    peers: columns.peers[i]!,
-    uploadedBytes: columns.uploadedBytes[i]!,
-    downloadedBytes: columns.downloadedBytes[i]!,
-    announces: columns.announces[i]!,
-    seenSecondsAgo: columns.seenSecondsAgo[i]! < 0 ? undefined : columns.seenSecondsAgo[i],
-    imported: columns.imported[i]!,
-    canDownload: columns.canDownload[i]!,
+    infoHash: itemOf(columns.infoHashes, i),
+    expiresAt: itemOf(columns.expiresAt, i),
+    maxPeers: itemOf(columns.maxPeers, i),
+    createdAt: itemOf(columns.createdAt, i),
+    peers: itemOf(columns.peers, i),
+    uploadedBytes: itemOf(columns.uploadedBytes, i),
+    downloadedBytes: itemOf(columns.downloadedBytes, i),
+    announces: itemOf(columns.announces, i),
+    seenSecondsAgo: itemOf(columns.seenSecondsAgo, i) < 0 ? undefined : itemOf(columns.seenSecondsAgo, i),
+    imported: itemOf(columns.imported, i),
+    canDownload: itemOf(columns.canDownload, i),
   }))
 }
 
 function cellsOf(passkey: Row): string[] {
+  const torrent = passkey.infoHash.length === 0 ? 'all' : passkey.infoHash.toHex()
   return [
     sanitizeForTerminal(passkey.name),
-    `${passkey.infoHash.toHex() || 'all'}${passkey.canDownload === false ? ' (seed only)' : ''}`,
+    passkey.canDownload === false ? `${torrent} (seed only)` : torrent,
     formatExpiry(passkey.expiresAt),
     passkey.maxPeers === 0 ? String(passkey.peers) : `${passkey.peers} of ${passkey.maxPeers}`,
     formatSize(passkey.downloadedBytes),

@@ -6,7 +6,7 @@ import { MAX_PASSKEY_PEER_LIMIT } from '@skep/wire/limits.ts'
 import { CREDENTIAL_ENTRY_KIND, jsonEntry } from '../entries/entry.ts'
 import { MAX_CREDENTIAL_NAME_BYTES } from '../records/credential.ts'
 import type { CredentialKind, Role } from './credentials.ts'
-import { MAX_PASSKEY_CHARS, MIN_PASSKEY_CHARS, PASSKEY_SYNTAX } from './passkey-hash.ts'
+import { MAX_PASSKEY_CHARS, MIN_PASSKEY_CHARS } from './passkey-hash.ts'
 
 /** The JSON payload of a credential entry. Its keys are a stored format. Byte strings are in hex. */
 export type CredentialChange =
@@ -56,7 +56,7 @@ export type PasskeyImportChange =
       readonly createdAtSeconds: number
     }
   | { readonly action: 'commit'; readonly id: number }
-  /** Closes the import if it is open, and removes some of the rows of the last failed import. */
+  /** Closes the import if it is open, and takes the next step of one that has failed or was committed. */
   | { readonly action: 'discard'; readonly id: number }
 
 export type NewCredential = {
@@ -90,11 +90,12 @@ export function validateCredential(
   credential: Omit<NewCredential, 'createdAtSeconds' | 'proposalId' | 'initialSigningKeyBytes'>,
 ): string | null {
   const { name, kind } = credential
-  const bytes = Buffer.byteLength(name)
+  const isPlain = !/[^!-~]/.test(name)
+  const bytes = isPlain ? name.length : Buffer.byteLength(name)
   if (bytes === 0) return `a ${kind} needs a name`
   if (bytes > MAX_CREDENTIAL_NAME_BYTES)
     return `the name '${name}' has ${bytes} bytes, but the maximum is ${MAX_CREDENTIAL_NAME_BYTES}`
-  if (/[\p{C}\p{Zl}\p{Zp}]|^\s|\s$/u.test(name))
+  if (!isPlain && /[\p{C}\p{Zl}\p{Zp}]|^\s|\s$/u.test(name))
     return `the name ${JSON.stringify(name)} must not contain control characters or begin or end with a space`
   if (kind === 'token' && (credential.role === undefined || credential.tokenHash?.length !== 32))
     return 'a token needs a role'
@@ -107,20 +108,18 @@ export function validateCredential(
   return null
 }
 
-const WHOLE_PASSKEY_PATTERN = new RegExp(`^${PASSKEY_SYNTAX}$`)
-
 /** Validates a row of a passkey import. Returns an error message without the passkey, or null. */
 export function validateImportRow(
   name: string,
   passkey: string,
   { maxPeers, canDownload }: ImportRowOptions = {},
 ): string | null {
+  if (/[^\w-]/.test(passkey))
+    return 'the passkey may contain only ASCII letters, digits, hyphens and underscores'
   const setsOnlyRules = passkey === '' && (maxPeers ?? canDownload) !== undefined
-  if (setsOnlyRules || WHOLE_PASSKEY_PATTERN.test(passkey))
-    return validateCredential({ kind: 'passkey', name, maxPeers: maxPeers ?? 0 })
-  return /^[\w-]*$/.test(passkey)
-    ? `the passkey has ${passkey.length} characters, but it must have ${MIN_PASSKEY_CHARS} to ${MAX_PASSKEY_CHARS}`
-    : 'the passkey may contain only ASCII letters, digits, hyphens and underscores'
+  if (!setsOnlyRules && (passkey.length < MIN_PASSKEY_CHARS || passkey.length > MAX_PASSKEY_CHARS))
+    return `the passkey has ${passkey.length} characters, but it must have ${MIN_PASSKEY_CHARS} to ${MAX_PASSKEY_CHARS}`
+  return validateCredential({ kind: 'passkey', name, maxPeers: maxPeers ?? 0 })
 }
 
 function isUint32(n: number): boolean {

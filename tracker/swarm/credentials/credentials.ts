@@ -8,7 +8,12 @@
 // the numbers of lost credentials are issued again. The salt keeps their secrets invalid.
 
 import { CONTROL } from '../records/control.ts'
-import { CREDENTIAL, type CredentialRecord, MAX_CREDENTIAL_NAME_BYTES } from '../records/credential.ts'
+import {
+  CREDENTIAL,
+  type CredentialRecord,
+  type EditableCredential,
+  MAX_CREDENTIAL_NAME_BYTES,
+} from '../records/credential.ts'
 import {
   areWordsEqual,
   copyRecord,
@@ -28,7 +33,7 @@ import {
   passkeyHashChainHeadOffset,
   TOKEN_CHANGES,
 } from './credential-index.ts'
-import { PASSKEY_HASH_WORDS } from './passkey-hash.ts'
+import { PASSKEY_HASH_WORDS, packAscii } from './passkey-hash.ts'
 
 const { left: LEFT, passkey: PASSKEY } = CHANGE_BODY.offsets
 
@@ -165,6 +170,15 @@ export function hasStoredHash({ memory, offset }: CredentialRecord): boolean {
   return !areWordsEqual(memory.words, offset + CREDENTIAL.offsets.hash, NO_HASH, 0, PASSKEY_HASH_WORDS)
 }
 
+/** Changes a copy of a passkey's record as a `staged update` says. */
+export function applyStagedUpdate(update: CredentialRecord, passkey: EditableCredential): void {
+  passkey.isSeedOnly = update.isSeedOnly
+  passkey.maxPeers = update.maxPeers
+  if (!hasStoredHash(update)) return
+  if (hasStoredHash(passkey)) passkey.resetCount++
+  passkey.hash = update.hash
+}
+
 /**
  * Copies one credential at a time to `record`, safely against the concurrent writer and without allocating.
  */
@@ -173,6 +187,8 @@ export class CredentialLookup {
   /** The same as `record.infoHash`, which would allocate. */
   readonly infoHash = this.record.infoHash
   slot = 0
+  /** A hash of the last name that was searched for. */
+  nameHash = 0
   private readonly store: Store
 
   constructor(store: Store) {
@@ -207,10 +223,9 @@ export class CredentialLookup {
 
   /** Loads the credential with this name, of a kind unless that is null. Returns false if there is none. */
   loadByName(kind: CredentialRecord['kind'] | null, name: string): boolean {
-    searchedName.fill(0)
-    searchedNameBytes.write(name)
-    const head = nameChainHeadOffset(this.store, searchedName)
-    return this.search(BY_NAME, head, kind, CREDENTIAL.offsets.name, searchedName)
+    encodeName(name, searchedName)
+    this.nameHash = nameChainHeadOffset(this.store, searchedName)
+    return this.search(BY_NAME, this.nameHash, kind, CREDENTIAL.offsets.name, searchedName)
   }
 
   /** Loads the imported passkey with this hash (passkey-hash.ts). Returns false if there is none. */
@@ -282,7 +297,6 @@ export function tryFindImportedPasskeyNumber(store: Store, hash: Int32Array): nu
 const ANY_TORRENT = CREDENTIAL.create().infoHash
 /** The name that `loadByName` searches for, encoded as in a record. */
 const searchedName = encodeName('')
-const searchedNameBytes = Buffer.from(searchedName.buffer)
 
 /** Copies a consistent version of the record in a slot. Returns false if every attempt overlapped a write. */
 function tryCopyUnderSeqlock(store: Store, slot: number, to: EditableRecord): boolean {
@@ -400,10 +414,12 @@ const decodedName = encodeName('')
 const decodedNameBytes = Buffer.from(decodedName.buffer)
 
 /** Encodes a name as it is stored in a record. */
-export function encodeName(name: string): Int32Array<ArrayBuffer> {
-  const bytes = new Uint8Array(MAX_CREDENTIAL_NAME_BYTES)
-  new TextEncoder().encodeInto(name, bytes)
-  return new Int32Array(bytes.buffer)
+export function encodeName(
+  name: string,
+  words = new Int32Array(CREDENTIAL_NAME_WORDS),
+): Int32Array<ArrayBuffer> {
+  if (!packAscii(name, words)) Buffer.from(words.fill(0).buffer).write(name)
+  return words
 }
 
 /** Returns the cluster's signing keys. Call it again when `credentialsRevision` has changed. */

@@ -79,10 +79,27 @@ export function hashPasskeyWords(m: Int32Array, length: number, out: Int32Array)
 }
 
 const paddedWords = new Int32Array(MAX_PASSKEY_CHARS / 4)
-const paddedBytes = Buffer.from(paddedWords.buffer)
 
 /** Hashes a passkey that matches PASSKEY_SYNTAX into `out` (8 words). */
 export function hashPasskeyText(passkey: string, out: Int32Array): void {
-  paddedWords.fill(0)
-  hashPasskeyWords(paddedWords, paddedBytes.write(passkey, 'latin1'), out)
+  packAscii(passkey, paddedWords)
+  hashPasskeyWords(paddedWords, passkey.length, out)
+}
+
+/**
+ * Fills `words` with the characters that fit, one per byte, and then with zeros. Returns false unless they
+ * are ASCII. For a short text, this is several times as fast as `Buffer.write`.
+ */
+export function packAscii(text: string, words: Int32Array): boolean {
+  let allBits = 0
+  for (let at = 0; at < words.length; at++) {
+    let word = 0
+    for (let i = Math.min(4 * at + 4, text.length) - 1; i >= 4 * at; i--) {
+      const code = text.charCodeAt(i)
+      word = (word << 8) | code
+      allBits |= code
+    }
+    words[at] = word
+  }
+  return allBits < 0x80
 }

@@ -14,7 +14,11 @@ import { EntryApplier } from '../machine/apply.ts'
 import { TableWriter } from '../peers/table-writer.ts'
 import { tableChecksum } from '../snapshot/fixtures/snapshot.ts'
 import { SnapshotRestorer, takeSnapshot } from '../snapshot/snapshot.ts'
-import { MAX_CLUSTER_VERSION, REVOKED_PASSKEYS_VERSION } from '../table/cluster-version.ts'
+import {
+  MAX_CLUSTER_VERSION,
+  REVOKED_PASSKEYS_VERSION,
+  STEPWISE_IMPORT_VERSION,
+} from '../table/cluster-version.ts'
 import { tableLimitsForMemory } from '../table/layout.ts'
 import { DEFAULT_SETTINGS } from '../table/settings.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
@@ -130,7 +134,7 @@ test('a stalled or conflicting import is discarded and cannot be committed', () 
     openId: 0,
     stagedRows: 1,
     stagedUpdates: 0,
-    isDiscarding: false,
+    isFinishing: false,
     lastCommittedId: 3,
   })
 })
@@ -214,6 +218,64 @@ test('a backup has the credentials of the time when it began, whatever changes w
   stage(3, ['user0', 'late'])
   commit(3)
   assert.deepEqual([first, ...chunks], expected)
+})
+
+/** Returns a table in which an import that makes 20,000 passkeys seed-only awaits its commit. */
+function setUpUpdates(clusterVersion?: number) {
+  const [table, names] = [setUp(clusterVersion), namesUpTo(20_000)]
+  table.stage(1, names)
+  table.commit(1)
+  const options = names.map(() => ({ canDownload: false }))
+  table.apply(
+    passkeyImportEntry({
+      action: 'stage',
+      id: 2,
+      isFirst: true,
+      names,
+      hashes: '',
+      options,
+      createdAtSeconds: 1,
+    }),
+  )
+  return table
+}
+
+function countSeedOnly(store: Store): number {
+  return listCredentials(store, 'passkey').filter(({ canDownload }) => !canDownload).length
+}
+
+test('many changes take several entries from their cluster version on, and finish without their leader', () => {
+  const [older, newer] = [setUpUpdates(STEPWISE_IMPORT_VERSION - 1), setUpUpdates()]
+  for (const table of [older, newer]) table.commit(2)
+  assert.deepEqual([countSeedOnly(older.store), countSeedOnly(newer.store)], [20_000, 8192])
+  newer.stage(3, ['early'])
+  const follower = setUp()
+  const restorer = new SnapshotRestorer(follower.store)
+  for (const chunk of takeSnapshot(newer.store).chunks()) restorer.addChunk(chunk)
+  restorer.finish()
+  follower.waitForDiscard()
+  assert.deepEqual([countSeedOnly(follower.store), follower.store.credentials.state.count], [20_000, 20_000])
+})
+
+test('an import responds after its last change, and a backup between two steps has them all', async () => {
+  const { store, apply } = setUpUpdates()
+  let chunks: ReturnType<typeof exportBackup> | undefined
+  const read = []
+  const commit = async (entry: Uint8Array) => {
+    apply(entry)
+    if (store.control.lastCommittedImportId === 2) {
+      chunks ??= exportBackup(new TableWriter(store), true)
+      read.push(chunks.next().value)
+    }
+    return { kind: 'done' } as const
+  }
+  await importPasskeyBatch(store, commit, { importId: 2, rows: [], isLast: true }, 1)
+  assert.deepEqual([read.length, countSeedOnly(store)], [3, 20_000])
+  const { header } = backupOf(store, true)
+  assert.equal(
+    countSeedOnly(await restoredTable({ header, chunks: [...read, ...chunks].filter(Boolean) })),
+    20_000,
+  )
 })
 
 test('a token or a snapshot changes the revision of the tokens, but an import does not', () => {

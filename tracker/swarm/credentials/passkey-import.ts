@@ -3,16 +3,25 @@
 // that fails or stalls is discarded in steps, so that no entry takes long to apply. One import can be open at
 // a time.
 //
-// Applying all rows in the last entry, as a restore does, would block changes long enough to cause an
-// election. Only changes of existing passkeys are applied there, so their number is limited. Each waits in a
-// record of the kind `staged update`, which has the passkey's name and new rules, and its new hash or zeros.
+// Applying all rows in the last entry would block changes long enough to cause an election. Only changes of
+// existing passkeys are applied from there on, in steps, and their number is limited. Each waits in a record
+// of the kind `staged update`, which has the passkey's name and new rules, and its new hash or zeros.
 
+import { RECORDS_PER_STEP } from '@skep/wire/steps.ts'
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord } from '../records/credential.ts'
 import { areWordsEqual, clearRecord, copyRecord, copyWords } from '../records/record.ts'
+import { STEPWISE_IMPORT_VERSION } from '../table/cluster-version.ts'
 import type { Store } from '../table/store.ts'
 import type { ImportRowOptions, PasskeyImportChange } from './credential-entry.ts'
-import { CredentialLookup, hasStoredHash, isStaged, NO_HASH } from './credentials.ts'
+import {
+  applyStagedUpdate,
+  CredentialLookup,
+  encodeName,
+  hasStoredHash,
+  isStaged,
+  NO_HASH,
+} from './credentials.ts'
 import { PASSKEY_HASH_WORDS } from './passkey-hash.ts'
 import { changeCredentials, insertCredential, removeCredential, writeCredential } from './record-writer.ts'
 
@@ -24,8 +33,8 @@ export const MAX_UPDATES_PER_IMPORT = 100_000
 
 /** An open import is discarded if it stages nothing for this many seconds of cluster time. */
 export const STALLED_IMPORT_TIMEOUT_SECONDS = 30
-/** Number of table slots that one discard step checks. */
-const SLOTS_PER_DISCARD_STEP = 16_384
+/** An update writes two records. */
+const UPDATES_PER_STEP = RECORDS_PER_STEP / 2
 
 export type PasskeyImportStatus = {
   /** ID of the open import, or 0 if there is none. */
@@ -34,8 +43,8 @@ export type PasskeyImportStatus = {
   readonly stagedRows: number
   /** Number of those rows that change an existing passkey. */
   readonly stagedUpdates: number
-  /** True while rows of a failed import remain in the table. No import can start until they are gone. */
-  readonly isDiscarding: boolean
+  /** True while staged rows of an import that has ended remain. No import can start until they are gone. */
+  readonly isFinishing: boolean
   readonly lastCommittedId: number
 }
 
@@ -44,9 +53,13 @@ export function passkeyImportStatusOf({ control }: Store): PasskeyImportStatus {
     openId: control.openImportId,
     stagedRows: control.stagedRows,
     stagedUpdates: control.stagedUpdates,
-    isDiscarding: control.slotsToDiscard !== 0,
+    isFinishing: isFinishing(control),
     lastCommittedId: control.lastCommittedImportId,
   }
+}
+
+function isFinishing({ slotsToDiscard, pendingUpdates }: Store['control']): boolean {
+  return slotsToDiscard !== 0 || pendingUpdates !== 0
 }
 
 /** What importing one row would do to the table. */
@@ -113,11 +126,7 @@ export class PasskeyImporter {
   private readonly store: Store
   private readonly lookup: CredentialLookup
   private readonly newRecord = CREDENTIAL.create()
-  private readonly newName = Buffer.from(
-    this.newRecord.name.buffer,
-    this.newRecord.name.byteOffset,
-    this.newRecord.name.byteLength,
-  )
+  private readonly newName = encodeName('')
 
   constructor(store: Store) {
     this.store = store
@@ -127,7 +136,7 @@ export class PasskeyImporter {
   /** Applies an import entry. Call it within `changeCredentials`. */
   applyChange(change: PasskeyImportChange): void {
     const { control } = this.store
-    const canOpen = control.openImportId === 0 && control.slotsToDiscard === 0
+    const canOpen = control.openImportId === 0 && !isFinishing(control)
     if (change.action === 'stage' && change.isFirst && canOpen) {
       control.openImportId = change.id
       control.stagedRows = control.stagedUpdates = 0
@@ -135,7 +144,7 @@ export class PasskeyImporter {
     const isOpen = change.id !== 0 && control.openImportId === change.id >>> 0
     if (change.action === 'discard') {
       if (isOpen) this.beginDiscard()
-      this.discardNextSlots()
+      this.finishNextRows()
     } else if (!isOpen) this.store.incrementCounter('credentials_refused')
     else if (change.action === 'commit') this.commit()
     else {
@@ -146,18 +155,24 @@ export class PasskeyImporter {
 
   private commit(): void {
     const { control, controlWords } = this.store
-    this.applyStagedUpdates()
     Atomics.add(controlWords, CONTROL.offsets.committedImports, 1)
+    control.pendingUpdates = control.stagedUpdates
+    this.applyNextUpdates()
     control.lastCommittedImportId = control.openImportId
     control.openImportId = 0
   }
 
-  /** Discards a stalled import, one step per call. Call it once per second of cluster time. */
+  /** Discards a stalled import, or finishes one, a step per call. Call it once per second of cluster time. */
   discardIfStalled(): void {
     const { control, timeSeconds } = this.store
     const idleSeconds = timeSeconds - control.lastStagedAtSeconds
     if (control.openImportId !== 0 && idleSeconds > STALLED_IMPORT_TIMEOUT_SECONDS) this.beginDiscard()
-    if (control.slotsToDiscard !== 0) changeCredentials(this.store, () => this.discardNextSlots())
+    if (isFinishing(control)) changeCredentials(this.store, () => this.finishNextRows())
+  }
+
+  private finishNextRows(): void {
+    this.applyNextUpdates()
+    this.discardNextSlots()
   }
 
   private stageRows({
@@ -223,29 +238,26 @@ export class PasskeyImporter {
     newRecord.isImported = true
     newRecord.isSeedOnly = !canDownload
     newRecord.maxPeers = maxPeers
-    this.newName.write(name)
+    newRecord.name = encodeName(name, this.newName)
   }
 
-  private applyStagedUpdates(): void {
+  private applyNextUpdates(): void {
     const { store, lookup } = this
-    const passkey = lookup.record
-    let remaining = store.control.stagedUpdates
-    for (let slot = store.credentials.state.highWater - 1; slot >= 0 && remaining > 0; slot--) {
-      if (store.credentials.peek(slot).kind !== 'staged update') continue
-      const update = store.credentials.read(slot)
-      remaining--
+    const { control, credentials } = store
+    const isStepwise = store.clusterVersion >= STEPWISE_IMPORT_VERSION
+    const left = isStepwise ? Math.max(0, control.pendingUpdates - UPDATES_PER_STEP) : 0
+    for (let slot = credentials.state.highWater - 1; slot >= 0 && control.pendingUpdates > left; slot--) {
+      if (credentials.peek(slot).kind !== 'staged update') continue
+      const update = credentials.read(slot)
       // The passkey may have been revoked since its row was staged.
       if (lookup.loadByNumber(update.updatedNumber)) {
-        passkey.isSeedOnly = update.isSeedOnly
-        passkey.maxPeers = update.maxPeers
-        if (hasStoredHash(update)) {
-          if (hasStoredHash(passkey)) passkey.resetCount++
-          passkey.hash = update.hash
-        }
-        writeCredential(store, lookup.slot, passkey)
+        applyStagedUpdate(update, lookup.record)
+        writeCredential(store, lookup.slot, lookup.record)
       }
       removeCredential(store, slot)
+      control.pendingUpdates--
     }
+    control.pendingUpdates = left
   }
 
   private beginDiscard(): void {
@@ -258,7 +270,7 @@ export class PasskeyImporter {
   private discardNextSlots(): void {
     const { store, newRecord } = this
     const { control } = store
-    for (let n = 0; n < SLOTS_PER_DISCARD_STEP && control.slotsToDiscard > 0; n++) {
+    for (let n = 0; n < RECORDS_PER_STEP && control.slotsToDiscard > 0; n++) {
       const slot = --control.slotsToDiscard
       const record = store.credentials.peek(slot)
       if (!isStaged(store, record)) continue

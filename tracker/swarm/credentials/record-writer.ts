@@ -142,7 +142,7 @@ function hasSameIndexKeys(a: CredentialRecord, b: CredentialRecord): boolean {
 
 /** Calls `visit` for each index chain that the record in a slot belongs in. */
 function forEachChainOf(store: Store, slot: number, visit: typeof addToChain): void {
-  const record = store.credentials.read(slot)
+  const record = store.credentials.peek(slot)
   if (record.kind === 'free') return
   const { words } = record.memory
   visit(store, BY_NAME, nameChainHeadOffset(store, words, record.offset + NAME), slot)

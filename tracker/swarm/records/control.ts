@@ -199,6 +199,8 @@ export const CONTROL = defineRecord({
   presenceNeedsResync: flag,
   /** A restore is between two of its steps. No snapshot is taken meanwhile. */
   isRestoring: flag,
+  /** The staged updates that the last committed passkey import has yet to apply. */
+  pendingUpdates: bits(21),
 
   // The state of a shard follows. It is zero in a cluster that is not sharded. Backups leave it out.
   isSharded: int32,

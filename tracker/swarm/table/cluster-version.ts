@@ -26,6 +26,8 @@ export const STEPWISE_RESTORE_VERSION = 12
 
 /** The size of a step (lib/wire/steps.ts) that a log entry applies. Another value needs a new version. */
 export const RECORDS_PER_ENTRY = 16_384
+/** From this version on, each log entry applies only some of an import's changes (passkey-import.ts). */
+export const STEPWISE_IMPORT_VERSION = 12
 
 /** The log or a snapshot needs a cluster version that this release does not support. */
 export class ClusterVersionUnsupported extends Error {

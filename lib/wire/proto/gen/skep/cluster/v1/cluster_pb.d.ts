@@ -5304,19 +5304,20 @@ export declare type ExportPasskeysRequestJson = {
 export declare const ExportPasskeysRequestSchema: GenMessage<ExportPasskeysRequest, {jsonType: ExportPasskeysRequestJson}>;
 
 /**
- * The next passkeys. Each field has one item per name, with the meaning that it has in Passkey.
+ * The next passkeys. Each list has one item per name, with the meaning that it has in Passkey. A list may end
+ * early, and its last item then stands for the remaining names.
  *
  * @generated from message skep.cluster.v1.ExportPasskeysResponse
  */
 export declare type ExportPasskeysResponse = Message<"skep.cluster.v1.ExportPasskeysResponse"> & {
   /**
-   * @generated from field: repeated string names = 1;
+   * One or more names, separated by line feeds.
+   *
+   * @generated from field: string names = 1;
    */
-  names: string[];
+  names: string;
 
   /**
-   * It has no items if all of these passkeys are valid for all torrents.
-   *
    * @generated from field: repeated bytes info_hashes = 2;
    */
   infoHashes: Uint8Array[];
@@ -5375,19 +5376,20 @@ export declare type ExportPasskeysResponse = Message<"skep.cluster.v1.ExportPass
 };
 
 /**
- * The next passkeys. Each field has one item per name, with the meaning that it has in Passkey.
+ * The next passkeys. Each list has one item per name, with the meaning that it has in Passkey. A list may end
+ * early, and its last item then stands for the remaining names.
  *
  * @generated from message skep.cluster.v1.ExportPasskeysResponse
  */
 export declare type ExportPasskeysResponseJson = {
   /**
-   * @generated from field: repeated string names = 1;
+   * One or more names, separated by line feeds.
+   *
+   * @generated from field: string names = 1;
    */
-  names?: string[];
+  names?: string;
 
   /**
-   * It has no items if all of these passkeys are valid for all torrents.
-   *
    * @generated from field: repeated bytes info_hashes = 2;
    */
   infoHashes?: string[];
@@ -6360,6 +6362,13 @@ export declare type StagePasskeysRequest = Message<"skep.cluster.v1.StagePasskey
    * @generated from field: repeated skep.cluster.v1.PasskeyRow rows = 2;
    */
   rows: PasskeyRow[];
+
+  /**
+   * The same in a form that is several times as fast. If it is set, `rows` must be empty.
+   *
+   * @generated from field: skep.cluster.v1.PasskeyColumns columns = 3;
+   */
+  columns?: PasskeyColumns | undefined;
 };
 
 /**
@@ -6379,6 +6388,13 @@ export declare type StagePasskeysRequestJson = {
    * @generated from field: repeated skep.cluster.v1.PasskeyRow rows = 2;
    */
   rows?: PasskeyRowJson[];
+
+  /**
+   * The same in a form that is several times as fast. If it is set, `rows` must be empty.
+   *
+   * @generated from field: skep.cluster.v1.PasskeyColumns columns = 3;
+   */
+  columns?: PasskeyColumnsJson;
 };
 
 /**
@@ -6386,6 +6402,114 @@ export declare type StagePasskeysRequestJson = {
  * Use `create(StagePasskeysRequestSchema)` to create a new message.
  */
 export declare const StagePasskeysRequestSchema: GenMessage<StagePasskeysRequest, {jsonType: StagePasskeysRequestJson}>;
+
+/**
+ * Rows with the fields of PasskeyRow. Each list has one item per name. A list may end early, and its last item
+ * then stands for the remaining names.
+ *
+ * @generated from message skep.cluster.v1.PasskeyColumns
+ */
+export declare type PasskeyColumns = Message<"skep.cluster.v1.PasskeyColumns"> & {
+  /**
+   * One or more names, and as many passkeys, separated by line feeds.
+   *
+   * @generated from field: string names = 1;
+   */
+  names: string;
+
+  /**
+   * @generated from field: string passkeys = 2;
+   */
+  passkeys: string;
+
+  /**
+   * A row's line, minus its position in the request from 0.
+   *
+   * @generated from field: repeated uint32 line_offsets = 3;
+   */
+  lineOffsets: number[];
+
+  /**
+   * -1 is an absent rule.
+   *
+   * @generated from field: repeated sint32 max_peers = 4;
+   */
+  maxPeers: number[];
+
+  /**
+   * 1, 0, or -1 for an absent rule.
+   *
+   * @generated from field: repeated sint32 can_download = 5;
+   */
+  canDownload: number[];
+
+  /**
+   * @generated from field: bool replace = 6;
+   */
+  replace: boolean;
+
+  /**
+   * @generated from field: bool reinstate = 7;
+   */
+  reinstate: boolean;
+};
+
+/**
+ * Rows with the fields of PasskeyRow. Each list has one item per name. A list may end early, and its last item
+ * then stands for the remaining names.
+ *
+ * @generated from message skep.cluster.v1.PasskeyColumns
+ */
+export declare type PasskeyColumnsJson = {
+  /**
+   * One or more names, and as many passkeys, separated by line feeds.
+   *
+   * @generated from field: string names = 1;
+   */
+  names?: string;
+
+  /**
+   * @generated from field: string passkeys = 2;
+   */
+  passkeys?: string;
+
+  /**
+   * A row's line, minus its position in the request from 0.
+   *
+   * @generated from field: repeated uint32 line_offsets = 3;
+   */
+  lineOffsets?: number[];
+
+  /**
+   * -1 is an absent rule.
+   *
+   * @generated from field: repeated sint32 max_peers = 4;
+   */
+  maxPeers?: number[];
+
+  /**
+   * 1, 0, or -1 for an absent rule.
+   *
+   * @generated from field: repeated sint32 can_download = 5;
+   */
+  canDownload?: number[];
+
+  /**
+   * @generated from field: bool replace = 6;
+   */
+  replace?: boolean;
+
+  /**
+   * @generated from field: bool reinstate = 7;
+   */
+  reinstate?: boolean;
+};
+
+/**
+ * Describes the message skep.cluster.v1.PasskeyColumns.
+ * Use `create(PasskeyColumnsSchema)` to create a new message.
+ */
+export declare const PasskeyColumnsSchema: GenMessage<PasskeyColumns, {jsonType: PasskeyColumnsJson}>;
 
 /**
  * @generated from message skep.cluster.v1.StagePasskeysResponse
@@ -6402,6 +6526,13 @@ export declare type StagePasskeysResponse = Message<"skep.cluster.v1.StagePasske
    * @generated from field: repeated string revoked_names = 2;
    */
   revokedNames: string[];
+
+  /**
+   * True if the request had `columns`. A leader with release 0.10.0 ignores them, and stages nothing.
+   *
+   * @generated from field: bool read_columns = 3;
+   */
+  readColumns: boolean;
 };
 
 /**
@@ -6419,6 +6550,13 @@ export declare type StagePasskeysResponseJson = {
    * @generated from field: repeated string revoked_names = 2;
    */
   revokedNames?: string[];
+
+  /**
+   * True if the request had `columns`. A leader with release 0.10.0 ignores them, and stages nothing.
+   *
+   * @generated from field: bool read_columns = 3;
+   */
+  readColumns?: boolean;
 };
 
 /**
@@ -9238,7 +9376,7 @@ export declare const Cluster: GenService<{
   },
   /**
    * Imports existing passkeys, which are stored hashed, and sets the rules of passkeys. The rows of this call
-   * and those staged before take effect together. After a bad row, nothing is imported. A row with a revoked
+   * and those staged before are committed together. After a bad row, nothing is imported. A row with a revoked
    * passkey is skipped.
    *
    * @generated from rpc skep.cluster.v1.Cluster.ImportPasskeys
