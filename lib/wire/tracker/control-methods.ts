@@ -73,11 +73,11 @@ export type Loss = keyof typeof LOSS_MESSAGES
 
 type ImportRequest = Pick<StagePasskeysRequestJson, 'rows' | 'columns'>
 const IMPORT_LOSSES = {
-  secret: ({ rows = [], columns }: ImportRequest) => columns?.replace || rows.some((row) => row.replace),
-  peersOutsideRules: ({ rows = [], columns: { maxPeers = [], canDownload = [] } = {} }: ImportRequest) =>
+  secret: ({ rows = [], columns = [] }: ImportRequest) =>
+    [...rows, ...columns].some(({ replace }) => replace),
+  peersOutsideRules: ({ rows = [], columns = [] }: ImportRequest) =>
     rows.some((row) => row.maxPeers || row.canDownload === false) ||
-    maxPeers.some((limit) => limit > 0) ||
-    canDownload.includes(0),
+    columns.some((each) => each.maxPeers?.some((limit) => limit > 0) || each.canDownload?.includes(0)),
 }
 
 export const CONTROL_METHODS: {

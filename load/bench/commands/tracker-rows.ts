@@ -78,12 +78,14 @@ const peers: Group['start'] = async (setup) => {
 const passkeys: Group['start'] = async (setup) => {
   const t = await startTracker(setup)
   const [users, last] = [writeUsers(setup, setup.size), userOf(setup.size - 1)]
+  // Only an issued passkey can be shown.
+  await t.ctl('passkeys', 'add', 'ada')
   return {
     subject: t.subject,
     fill: { 'cli import': () => t.ctl('passkeys', 'import', users) },
     rows: {
       'cli list': () => atLeast(setup.size, t.ctl('passkeys')),
-      'cli show': () => t.ctl('passkeys', 'show', last),
+      'cli show': () => t.ctl('passkeys', 'show', 'ada'),
       'cli add': () => t.ctl('passkeys', 'add', 'grace'),
       'cli revoke': () => t.ctl('passkeys', 'revoke', userOf(0), '--yes'),
       'cli list tokens': () => t.ctl('token', 'list'),

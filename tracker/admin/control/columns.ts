@@ -1,6 +1,7 @@
 // Long lists of passkeys travel in columns, because a message for each would take most of their time. A
 // column may end early, and its last item then stands for the remaining rows.
 
+import { Code, ConnectError } from '@connectrpc/connect'
 import type { PasskeyColumns } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import type { ImportRow } from './passkey-import.ts'
 
@@ -36,12 +37,13 @@ export function toImportColumns(
   }
 }
 
-/** Returns the rows, but at most one more than a call may have, or null if the columns do not match. */
-export function toImportRows(columns: ImportColumns): ImportRow[] | null {
+/** Returns the rows, but at most one more than a call may have. Throws if the columns do not match. */
+export function toImportRows(columns: ImportColumns): ImportRow[] {
   const { lineOffsets, maxPeers, canDownload, replace, reinstate } = columns
   const names = columns.names.split('\n', MAX_IMPORT_ROWS_PER_CALL + 1)
   const passkeys = columns.passkeys.split('\n', MAX_IMPORT_ROWS_PER_CALL + 1)
-  if (passkeys.length !== names.length) return null
+  if (passkeys.length !== names.length)
+    throw new ConnectError('columns need a passkey for each name', Code.InvalidArgument)
   return names.map((name, i) => ({
     line: (itemOf(lineOffsets, i) ?? 1) + i,
     name,

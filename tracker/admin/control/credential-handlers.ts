@@ -39,16 +39,21 @@ export function credentialHandlers(cluster: () => CredentialManager, withTotals:
         if (page.length > 0) yield toColumnsProto(page)
     },
     getPasskey: ({ name }) => getPasskeyWithText(cluster(), name, withTotals),
-    async stagePasskeys({ importId, columns, ...request }) {
-      const rows = columns ? toImportRows(columns) : request.rows
-      if (rows === null || (columns && request.rows.length > 0))
-        throw new ConnectError(
-          'columns need a passkey for each name, and no rows beside them',
-          Code.InvalidArgument,
-        )
-      const progress = await cluster().importPasskeys({ importId, rows, isLast: false })
-      assertChangeSucceeded(progress)
-      return { importId: progress.importId, revokedNames: progress.revokedNames, readColumns: !!columns }
+    async stagePasskeys({ importId, rows, columns }) {
+      if (rows.length > 0 && columns.length > 0)
+        throw new ConnectError('a request can have rows or columns, but not both', Code.InvalidArgument)
+      const revokedNames: string[] = []
+      let staged = 0
+      do {
+        const batch = columns.length === 0 ? rows : toImportRows(columns[staged]!)
+        const progress = await cluster().importPasskeys({ importId, rows: batch, isLast: false })
+        // A refusal would make the client repeat the whole call.
+        if (progress.kind === 'refused' && staged > 0) break
+        assertChangeSucceeded(progress)
+        importId = progress.importId
+        revokedNames.push(...progress.revokedNames)
+      } while (++staged < columns.length)
+      return { importId, revokedNames, stagedColumns: Math.min(staged, columns.length) }
     },
     async importPasskeys({ importId, rows }) {
       const progress = await cluster().importPasskeys({ importId, rows, isLast: true })

@@ -67,7 +67,7 @@ test('imported passkeys are valid, are never stored or logged in plain text, and
 
 test('the first rows of a long file keep their lines and rules, and are confirmed like the last', async (t) => {
   const { root, run, importLines } = await setUp(t)
-  const rows = csvRows(2001).map((row, i) => `${row},${['3,', ',0', '0,1'][i] ?? ','}`)
+  const rows = csvRows(18_001).map((row, i) => `${row},${['3,', ',0', '0,1'][i] ?? ','}`)
   const { text } = await importLines([...rows.slice(0, 5), '', rows[0], ...rows.slice(5)])
   assert.match(text, /line 7: the name user0 is also on an earlier line/)
   const [warning] = (await importLines(rows)).text.split('\n')
@@ -77,8 +77,14 @@ test('the first rows of a long file keep their lines and rules, and are confirme
     [0, 1, 2, 1999].map((i) => `${listed[i].name} ${listed[i].maxPeers} ${listed[i].canDownload}`),
     ['user0 3 true', 'user1 null false', 'user2 null true', 'user1999 null true'],
   )
-  const columns = { names: 'ada\nbob', passkeys: passkeyOf(9000) }
+  const columns = [{ names: 'ada\nbob', passkeys: passkeyOf(9000) }]
   await assert.rejects(root.stagePasskeys({ columns }), /a passkey for each name/)
+})
+
+test('an import continues if the leader refuses a batch in the middle of a call', async (t) => {
+  let proposals = 0
+  const { importLines } = await setUp(t, { isLeader: () => ++proposals !== 3 })
+  assert.match((await importLines(csvRows(6001))).text, /^imported 6,001 passkeys\n/)
 })
 
 test('uses a replica from --fallback if the selected one is down, without a data directory', async (t) => {

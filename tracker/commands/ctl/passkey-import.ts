@@ -24,6 +24,7 @@ import type { CtlContext } from './subcommand.ts'
 const MAX_TABLE_BYTES = 256 * 1024 * 1024
 const MAX_REPORTED_ROWS = 20
 const PREVIEWED_ROWS = 5
+const BATCHES_PER_CALL = 8
 
 /** Imports the CSV file, or standard input if `file` is `-`. Rejects with `ExitError`. */
 export async function importPasskeys(context: CtlContext, file: string): Promise<void> {
@@ -92,7 +93,7 @@ function printPreview(
   const sources = FIELDS.map(
     (field) => (header ? header.cells[indexOf[field]] : `column ${indexOf[field] + 1}`) ?? null,
   )
-  const firstRows = toImportRows(batches[0]!)!
+  const firstRows = toImportRows(batches[0]!)
     .slice(0, PREVIEWED_ROWS)
     .map(({ passkey, replace, reinstate, ...row }) => ({ ...row, passkeyLength: passkey.length }))
   printResult(
@@ -124,20 +125,24 @@ function printPreview(
   )
 }
 
-/** Sends the rows as one import. */
+/** Sends the rows as one import. The call that commits it has rows, which the audit log shows. */
 async function sendRows({ client }: CtlContext, { batches, rowCount }: PasskeyTable) {
   const revokedNames: string[] = []
   let importId = 0
-  for (const [i, columns] of batches.slice(0, -1).entries()) {
-    let staged = await client.stagePasskeys({ importId, columns })
-    importId = staged.importId
-    // During an upgrade, the leader may still run a release without columns.
-    if (!staged.readColumns) staged = await client.stagePasskeys({ importId, rows: toImportRows(columns)! })
+  const stage = async (request: { columns: ImportColumns[] } | { rows: ImportRow[] }): Promise<number> => {
+    const staged = await client.stagePasskeys({ importId, ...request })
     revokedNames.push(...staged.revokedNames)
-    showProgress(
-      `sent ${formatNumber((i + 1) * MAX_IMPORT_ROWS_PER_CALL)} of ${formatCount(rowCount, 'row')}`,
-    )
+    importId = staged.importId
+    return staged.stagedColumns
   }
-  const last = await client.importPasskeys({ importId, rows: toImportRows(batches.at(-1)!)! })
+  for (let sent = 0; sent < batches.length - 1;) {
+    showProgress(`sent ${formatNumber(sent * MAX_IMPORT_ROWS_PER_CALL)} of ${formatCount(rowCount, 'row')}`)
+    const columns = batches.slice(sent, Math.min(sent + BATCHES_PER_CALL, batches.length - 1))
+    const count = await stage({ columns })
+    // During an upgrade, the leader may still run a release without columns.
+    if (count === 0) for (const each of columns) await stage({ rows: toImportRows(each) })
+    sent += count || columns.length
+  }
+  const last = await client.importPasskeys({ importId, rows: toImportRows(batches.at(-1)!) })
   return { ...last, revokedNames: [...revokedNames, ...last.revokedNames] }
 }

@@ -88,7 +88,7 @@ export function hashPasskeyText(passkey: string, out: Int32Array): void {
 
 /**
  * Fills `words` with the characters that fit, one per byte, and then with zeros. Returns false unless they
- * are ASCII. For a short text, this is several times as fast as `Buffer.write`.
+ * are ASCII. For a short text, this is faster than `Buffer.write`.
  */
 export function packAscii(text: string, words: Int32Array): boolean {
   let allBits = 0

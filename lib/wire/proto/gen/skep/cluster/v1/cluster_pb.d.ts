@@ -6364,11 +6364,11 @@ export declare type StagePasskeysRequest = Message<"skep.cluster.v1.StagePasskey
   rows: PasskeyRow[];
 
   /**
-   * The same in a form that is several times as fast. If it is set, `rows` must be empty.
+   * Instead of `rows`, and several times as fast. Each item has at most 2000 rows.
    *
-   * @generated from field: skep.cluster.v1.PasskeyColumns columns = 3;
+   * @generated from field: repeated skep.cluster.v1.PasskeyColumns columns = 3;
    */
-  columns?: PasskeyColumns | undefined;
+  columns: PasskeyColumns[];
 };
 
 /**
@@ -6390,11 +6390,11 @@ export declare type StagePasskeysRequestJson = {
   rows?: PasskeyRowJson[];
 
   /**
-   * The same in a form that is several times as fast. If it is set, `rows` must be empty.
+   * Instead of `rows`, and several times as fast. Each item has at most 2000 rows.
    *
-   * @generated from field: skep.cluster.v1.PasskeyColumns columns = 3;
+   * @generated from field: repeated skep.cluster.v1.PasskeyColumns columns = 3;
    */
-  columns?: PasskeyColumnsJson;
+  columns?: PasskeyColumnsJson[];
 };
 
 /**
@@ -6528,11 +6528,12 @@ export declare type StagePasskeysResponse = Message<"skep.cluster.v1.StagePasske
   revokedNames: string[];
 
   /**
-   * True if the request had `columns`. A leader with release 0.10.0 ignores them, and stages nothing.
+   * The number of `columns` that were staged. Send the others again, because the leader has changed. A leader
+   * with release 0.10.0 stages none.
    *
-   * @generated from field: bool read_columns = 3;
+   * @generated from field: uint32 staged_columns = 3;
    */
-  readColumns: boolean;
+  stagedColumns: number;
 };
 
 /**
@@ -6552,11 +6553,12 @@ export declare type StagePasskeysResponseJson = {
   revokedNames?: string[];
 
   /**
-   * True if the request had `columns`. A leader with release 0.10.0 ignores them, and stages nothing.
+   * The number of `columns` that were staged. Send the others again, because the leader has changed. A leader
+   * with release 0.10.0 stages none.
    *
-   * @generated from field: bool read_columns = 3;
+   * @generated from field: uint32 staged_columns = 3;
    */
-  readColumns?: boolean;
+  stagedColumns?: number;
 };
 
 /**
