@@ -52,13 +52,19 @@ export function fixedWidthTable<Row>(
   nameOf: (row: Row) => string,
   maxWidth: number,
 ) {
-  const line = (textOf: (column: Column<Row>) => string, name: string): string => {
-    let cells = ''
-    for (const column of columns) cells += textOf(column).padStart(column[1])
-    return truncateToColumns(`${cells}  ${sanitizeForTerminal(name)}`, maxWidth)
+  // Each column has its padding and its text here. One `join` is much faster than concatenations.
+  const parts = [...columns.flatMap(() => ['', '']), '  ', '']
+  const paddings: string[] = []
+  const line = (row: Row | undefined): string => {
+    for (let i = 0; i < columns.length; i++) {
+      const column = columns[i]!
+      const text = row === undefined ? column[0] : column[2](row)
+      const missing = Math.max(0, column[1] - text.length)
+      parts[2 * i] = paddings[missing] ??= ' '.repeat(missing)
+      parts[2 * i + 1] = text
+    }
+    parts[parts.length - 1] = row === undefined ? 'name' : sanitizeForTerminal(nameOf(row))
+    return truncateToColumns(parts.join(''), maxWidth)
   }
-  return {
-    headerLine: line(([title]) => title, 'name'),
-    formatRow: (row: Row): string => line((column) => column[2](row), nameOf(row)),
-  }
+  return { headerLine: line(undefined), formatRow: (row: Row): string => line(row) }
 }

@@ -57,6 +57,19 @@ for (const transport of Object.keys(RPC_TRANSPORTS)) {
     assert.deepEqual(names, ['Part 5', 'Part 4', 'Part 3', 'Part 2', 'Part 1'])
     const { swarms } = await client.listSwarms({}, { headers: READ_TOKEN_HEADERS })
     assert.deepEqual([swarms[0]!.infoHash, swarms[0]!.seeders], [twentyBytesFilledWith(3), 2])
+    const readColumns = (pageToken = '') =>
+      client.listSwarms({ columnPageSize: 3, pageToken }, { headers: READ_TOKEN_HEADERS })
+    const { columns } = await readColumns((await readColumns()).nextPageToken)
+    const rest = swarms.slice(3)
+    assert.deepEqual(
+      [columns!.infoHashes.toHex(), columns!.seeders, columns!.leechers, columns!.publications[1]?.name],
+      [
+        rest.map(({ infoHash }) => infoHash.toHex()).join(''),
+        rest.map(({ seeders }) => seeders),
+        rest.map(({ leechers }) => leechers),
+        rest[1]!.publication!.name,
+      ],
+    )
     assert.match(await rpcErrorOf(client.listSwarms({})), /^Unauthenticated: listing swarms requires a token/)
     const invalid = { headers: { authorization: 'Bearer x' } }
     assert.match(await rpcErrorOf(client.listSwarms({}, invalid)), /^Unauthenticated: invalid token/)

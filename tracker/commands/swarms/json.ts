@@ -2,7 +2,7 @@
 
 import type { ListedSwarm, Publication, SwarmPeer } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 
-type SwarmSummary = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'completed'> & {
+export type SwarmSummary = Pick<ListedSwarm, 'infoHash' | 'seeders' | 'leechers' | 'completed'> & {
   readonly publication?: Publication | undefined
 }
 

@@ -5,6 +5,7 @@ import { sanitizeForTerminal } from '@skep/runtime/terminal/screen.ts'
 import { fixedWidthTable } from '@skep/runtime/terminal/table.ts'
 import { formatCount, formatDuration, formatNumber, formatSize } from '@skep/wire/format.ts'
 import type { ListedSwarm, SwarmPeers } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import type { SwarmSummary } from './json.ts'
 import { formatTorrentMetadata } from './publication.ts'
 
 /** In narrower terminals an info hash is abbreviated to a prefix, which `skep swarms show` also accepts. */
@@ -17,7 +18,7 @@ const SHORT_HASH_DIGITS = 12
  */
 export function swarmTableFormatter(columns: number) {
   const digits = columns < MIN_TERMINAL_WIDTH_FOR_FULL_HASH ? SHORT_HASH_DIGITS : 40
-  return fixedWidthTable<ListedSwarm>(
+  return fixedWidthTable<SwarmSummary>(
     [
       ['seeders', 8, ({ seeders }) => formatNumber(seeders)],
       ['leechers', 9, ({ leechers }) => formatNumber(leechers)],

@@ -847,6 +847,14 @@ export declare type ListSwarmsRequest = Message<"skep.tracker.v1.ListSwarmsReque
    * @generated from field: bool reverse = 5;
    */
   reverse: boolean;
+
+  /**
+   * If it is not 0, the tracker may respond with `columns` of up to this many swarms, which is several times as
+   * fast. Otherwise, as with shards, it responds with `swarms` as usual.
+   *
+   * @generated from field: uint32 column_page_size = 6;
+   */
+  columnPageSize: number;
 };
 
 /**
@@ -885,6 +893,14 @@ export declare type ListSwarmsRequestJson = {
    * @generated from field: bool reverse = 5;
    */
   reverse?: boolean;
+
+  /**
+   * If it is not 0, the tracker may respond with `columns` of up to this many swarms, which is several times as
+   * fast. Otherwise, as with shards, it responds with `swarms` as usual.
+   *
+   * @generated from field: uint32 column_page_size = 6;
+   */
+  columnPageSize?: number;
 };
 
 /**
@@ -979,6 +995,13 @@ export declare type ListSwarmsResponse = Message<"skep.tracker.v1.ListSwarmsResp
    * @generated from field: uint32 total_count = 3;
    */
   totalCount: number;
+
+  /**
+   * If it is set, `swarms` is empty.
+   *
+   * @generated from field: skep.tracker.v1.SwarmColumns columns = 4;
+   */
+  columns?: SwarmColumns | undefined;
 };
 
 /**
@@ -1003,6 +1026,13 @@ export declare type ListSwarmsResponseJson = {
    * @generated from field: uint32 total_count = 3;
    */
   totalCount?: number;
+
+  /**
+   * If it is set, `swarms` is empty.
+   *
+   * @generated from field: skep.tracker.v1.SwarmColumns columns = 4;
+   */
+  columns?: SwarmColumnsJson;
 };
 
 /**
@@ -1010,6 +1040,84 @@ export declare type ListSwarmsResponseJson = {
  * Use `create(ListSwarmsResponseSchema)` to create a new message.
  */
 export declare const ListSwarmsResponseSchema: GenMessage<ListSwarmsResponse, {jsonType: ListSwarmsResponseJson}>;
+
+/**
+ * Swarms with the fields of ListedSwarm, except `hybrid_info_hash_v1`. Each list has one item per swarm.
+ *
+ * @generated from message skep.tracker.v1.SwarmColumns
+ */
+export declare type SwarmColumns = Message<"skep.tracker.v1.SwarmColumns"> & {
+  /**
+   * 20 bytes per swarm.
+   *
+   * @generated from field: bytes info_hashes = 1;
+   */
+  infoHashes: Uint8Array;
+
+  /**
+   * @generated from field: repeated uint32 seeders = 2;
+   */
+  seeders: number[];
+
+  /**
+   * @generated from field: repeated uint32 leechers = 3;
+   */
+  leechers: number[];
+
+  /**
+   * @generated from field: repeated uint32 completed = 4;
+   */
+  completed: number[];
+
+  /**
+   * By the swarm's position, from 0.
+   *
+   * @generated from field: map<uint32, skep.tracker.v1.Publication> publications = 5;
+   */
+  publications: { [key: number]: Publication };
+};
+
+/**
+ * Swarms with the fields of ListedSwarm, except `hybrid_info_hash_v1`. Each list has one item per swarm.
+ *
+ * @generated from message skep.tracker.v1.SwarmColumns
+ */
+export declare type SwarmColumnsJson = {
+  /**
+   * 20 bytes per swarm.
+   *
+   * @generated from field: bytes info_hashes = 1;
+   */
+  infoHashes?: string;
+
+  /**
+   * @generated from field: repeated uint32 seeders = 2;
+   */
+  seeders?: number[];
+
+  /**
+   * @generated from field: repeated uint32 leechers = 3;
+   */
+  leechers?: number[];
+
+  /**
+   * @generated from field: repeated uint32 completed = 4;
+   */
+  completed?: number[];
+
+  /**
+   * By the swarm's position, from 0.
+   *
+   * @generated from field: map<uint32, skep.tracker.v1.Publication> publications = 5;
+   */
+  publications?: { [key: number]: PublicationJson };
+};
+
+/**
+ * Describes the message skep.tracker.v1.SwarmColumns.
+ * Use `create(SwarmColumnsSchema)` to create a new message.
+ */
+export declare const SwarmColumnsSchema: GenMessage<SwarmColumns, {jsonType: SwarmColumnsJson}>;
 
 /**
  * @generated from message skep.tracker.v1.ListedSwarm
