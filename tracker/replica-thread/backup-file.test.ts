@@ -24,7 +24,14 @@ import { tableLimitsForMemory } from '../swarm/table/layout.ts'
 import { DEFAULT_SETTINGS } from '../swarm/table/settings.ts'
 import { allocateTableBuffers, Store } from '../swarm/table/store.ts'
 import { readLiveTable } from './backup.ts'
-import { BackupDamaged, encodeBackup, openBackup, verifyBackupFile, writeBackup } from './backup-file.ts'
+import {
+  BackupDamaged,
+  encodeBackup,
+  openBackup,
+  passBackupOn,
+  verifyBackupFile,
+  writeBackup,
+} from './backup-file.ts'
 import { loadBackupFile, writeRestoredLog } from './restore.ts'
 
 const SOURCE_CLUSTER_ID = '0123456789abcdef0123456789abcdef'
@@ -229,4 +236,19 @@ test('a backup file is written atomically', async (t) => {
   await writeFile(join(dir, 'other'), '')
   await assert.rejects(writeBackup(join(dir, 'half.skep'), broken()), /full/)
   assert.deepEqual((await readdir(dir)).sort(), ['other', 'table.skep'])
+})
+
+test('large chunks share pieces, and a download is passed on unchanged unless it is damaged', async () => {
+  const chunks = [5000, 5000, 1, 5000].map((count, i) => ({
+    kind: 'allowed' as const,
+    words: new Int32Array(5 * count).fill(i),
+  }))
+  const pieces = await Array.fromAsync(encodeBackup(backupOf(createSource().store).header, chunks))
+  assert.equal(pieces.filter(({ length }) => length > 100_000).length, 2)
+  const file = Buffer.concat(pieces)
+  assert.deepEqual(await Array.fromAsync((await openBackup(splitIntoPieces(file))).chunks), chunks)
+  const download = async () => Array.fromAsync((await passBackupOn(splitIntoPieces(file))).pieces)
+  assert.deepEqual(Buffer.concat(await download()), file)
+  file[file.length - 100]! ^= 1
+  await assert.rejects(download(), /checksum does not match/)
 })

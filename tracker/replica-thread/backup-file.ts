@@ -12,6 +12,7 @@ import {
   BACKUP_MAGIC,
   MAX_BACKUP_FRAME_BYTES,
 } from '@skep/runtime/backups/signature.ts'
+import { noteBufferGarbage } from '@skep/runtime/buffer-garbage.ts'
 import { rename, syncPath } from '@skep/runtime/platform.ts'
 import * as v from 'valibot'
 import {
@@ -29,6 +30,8 @@ import { RestoreChunkValidator } from '../swarm/snapshot/restore-chunks.ts'
 const PARTIAL_FILE_PATTERN = /^(.+)\.[0-9a-f]{12}\.part$/
 const SHA256_DIGEST_BYTES = 32
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
+/** Large chunks share a piece of about this size, because each piece costs a call to the replica thread. */
+const [LARGE_CHUNK_BYTES, PIECE_BYTES] = [64 * 1024, 1024 * 1024]
 const READ_BYTES = 256 * 1024
 /** The start of a chunk. `kind` is a position in RECORD_KINDS. */
 const CHUNK_HEADER = defineRecord({ kind: int32 })
@@ -60,7 +63,10 @@ export function backupWarningsOf({ missingShards, isForced }: BackupHeader): str
   return warnings
 }
 
-/** Yields a backup file in pieces: one for each chunk, and an empty one for each null. */
+/**
+ * Yields a backup file in pieces. Each null and each small chunk ends one, which may be empty. A chunk must
+ * not change after it was read.
+ */
 export async function* encodeBackup(
   header: BackupHeader,
   chunks: AsyncIterable<BackupChunk | null> | Iterable<BackupChunk | null>,
@@ -73,12 +79,38 @@ export async function* encodeBackup(
   }
   const json = Buffer.from(JSON.stringify(header))
   yield hashed(Buffer.from(BACKUP_MAGIC), Int32Array.of(BACKUP_FORMAT_VERSION, json.length), json)
-  for await (const chunk of chunks)
-    yield chunk === null
-      ? hashed()
-      : hashed(Int32Array.of(4 + chunk.words.byteLength, RECORD_KINDS.indexOf(chunk.kind)), chunk.words)
-  yield hashed(Int32Array.of(0))
+  const parts: Int32Array[] = []
+  let bytes = 0
+  for await (const chunk of chunks) {
+    const size = chunk?.words.byteLength ?? 0
+    if (chunk !== null) parts.push(Int32Array.of(4 + size, RECORD_KINDS.indexOf(chunk.kind)), chunk.words)
+    bytes += size
+    if (size >= LARGE_CHUNK_BYTES && bytes < PIECE_BYTES) continue
+    bytes = 0
+    yield hashed(...parts.splice(0))
+  }
+  yield hashed(...parts, Int32Array.of(0))
   yield sha.digest()
+}
+
+/** A backup as the pieces of its file. */
+export type EncodedBackup = { readonly header: BackupHeader; readonly pieces: AsyncIterable<Uint8Array> }
+
+/** Like `openBackup`, but its pieces are those of `source`, which saves encoding them again. */
+export async function passBackupOn(source: AsyncIterable<Uint8Array>): Promise<EncodedBackup> {
+  const unsent: Uint8Array[] = []
+  async function* remember() {
+    for await (const piece of source) {
+      unsent.push(piece)
+      yield piece
+    }
+  }
+  const { header, chunks } = await openBackup(remember())
+  async function* pieces() {
+    for await (const _ of chunks) yield* unsent.splice(0)
+    yield* unsent
+  }
+  return { header, pieces: pieces() }
 }
 
 /** Returns the name that an unfinished file of `writeBackup` was to get, or undefined for any other file. */
@@ -150,9 +182,7 @@ async function* decodeChunks(
   const swarms = new RestoreChunkValidator()
   for await (const frame of frames) {
     const words = toWords(frame)
-    // V8 collects used buffers only after about 64 MB of them, unless its own heap fills. This array fills
-    // it.
-    new Array(words.length).fill(0)
+    noteBufferGarbage(frame.length)
     const header = CHUNK_HEADER.over(words)
     const kind = RECORD_KINDS[header.kind]
     if (kind === undefined || frame.length % 4 !== 0)

@@ -91,8 +91,9 @@ export class BackupStreams {
     if (chunk === undefined) this.endBackup(id)
     if (chunk === undefined || backup.progress === null) return chunk ?? null
     const { bulkPacer } = this.components
-    // A copy, because a message to the main thread would clone the whole buffer of a view.
-    const piece = Uint8Array.prototype.slice.call(chunk, 0, bulkPacer.pieceBytesTo())
+    const bytes = bulkPacer.pieceBytesTo()
+    // A part is copied, because a message to the main thread would clone the whole buffer of a view.
+    const piece = bytes >= chunk.buffer.byteLength ? chunk : Uint8Array.prototype.slice.call(chunk, 0, bytes)
     backup.unsent = chunk.subarray(piece.length)
     await bulkPacer.admit(piece.length)
     backup.progress.bytes += piece.length

@@ -2,15 +2,17 @@
 // and a leader that is killed before the restore is activated.
 
 import assert from 'node:assert/strict'
-import { copyFileSync, globSync, mkdirSync, readdirSync, writeFileSync } from 'node:fs'
+import { copyFileSync, globSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
 import { setTimeout as wait } from 'node:timers/promises'
 import { until } from '@skep/testing/harness/wait.ts'
+import { runAtOnce } from '@skep/wire/steps.ts'
 import { clusterClient } from '../admin/client/client.ts'
 import { Replicas } from '../harness/cluster/replicas.ts'
 import { waitForTrackerReady } from '../harness/tracker.ts'
 import { openBackup } from '../replica-thread/backup-file.ts'
+import { restoredTable } from '../swarm/backup/fixtures/backup.ts'
 import { BatchWriter, batchEntry } from '../swarm/entries/entry.ts'
 import { bootstrappedTable } from '../swarm/fixtures/bootstrap.ts'
 import { restoreDifference } from '../swarm/snapshot/difference.ts'
@@ -73,6 +75,16 @@ test('restoring into a running cluster previews the peers that would be lost and
   )
 
   const { clusterId } = JSON.parse((await get('/stats')).text) as { clusterId: string }
+  // The cluster rejects a changed record, and only the checksum shows a changed info_hash.
+  const infoHashAt = readFileSync(file).indexOf(Buffer.from(INFO_HASH_HEX, 'hex'))
+  for (const at of [infoHashAt - 1, infoHashAt]) {
+    const damaged = readFileSync(file)
+    damaged[at]! ^= 1
+    writeFileSync(`${file}.damaged`, damaged)
+    const no = await ctl('snapshot', 'restore', `${file}.damaged`, ...here, `--yes-replace=${clusterId}`)
+    assert.deepEqual([no.code, /invalid backup file.*Nothing was changed/.test(no.text)], [1, true], no.text)
+    assert.match((await restore('--dry-run')).text, /removes 2 peers/)
+  }
   const done = await restore(`--yes-replace=${clusterId}`)
   assert.deepEqual([done.code, /now has 1 torrent and 3 peers/.test(done.text)], [0, true], done.text)
   assert.match((await get(announcePath(7006))).text, /8:completei4e/)
@@ -217,7 +229,9 @@ async function diffReplicaTableAgainst({ client }: Replica, expected: Store) {
   const chunks = async function* () {
     for await (const { chunk } of client.saveSnapshot({})) yield chunk
   }
-  return await restoreDifference((await openBackup(chunks())).chunks, expected)
+  const backup = await openBackup(chunks())
+  const table = await restoredTable({ ...backup, chunks: await Array.fromAsync(backup.chunks) })
+  return runAtOnce(restoreDifference(table, expected))
 }
 
 test('a restore interrupted by killing the leader changes nothing, and a retry reaches all three replicas', {

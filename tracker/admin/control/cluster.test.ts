@@ -368,10 +368,7 @@ test('administrative changes are refused before bootstrap', async () => {
   const { credentials, restoreBackup } = createClusterStateEditor(store, () => assert.fail('proposed'))
   assert.equal((await credentials.rotatePasskeyKey()).kind, 'refused')
   const upload = ReadableStream.from([{ replaceClusterId: '', chunk: new Uint8Array(), chunkCount: 0 }])
-  assert.equal(
-    (await restoreBackup(upload, { startBackup: () => assert.fail('read'), freeBytes: undefined })).kind,
-    'refused',
-  )
+  assert.equal((await restoreBackup(upload)).kind, 'refused')
 })
 
 test('concurrent administrative changes are applied one at a time', async () => {

@@ -3,6 +3,7 @@
 
 import { create, type MessageInitShape } from '@bufbuild/protobuf'
 import { Code, ConnectError, type ConnectRouter, type HandlerContext } from '@connectrpc/connect'
+import { noteBufferGarbage } from '@skep/runtime/buffer-garbage.ts'
 import { sleepUnlessAborted } from '@skep/runtime/concurrency.ts'
 import {
   Cluster,
@@ -172,12 +173,8 @@ export function clusterHandlers(replica: ControlledReplica): Handlers {
       return {}
     },
     async restoreSwarms(requests) {
-      const { stateEditor, replica: handle } = requireMember()
-      const freeBytes = (await replica.status()).disk?.freeBytes
-      const result = await stateEditor.restoreBackup(requests, {
-        startBackup: handle.startBackup,
-        freeBytes,
-      })
+      const { stateEditor } = requireMember()
+      const result = await stateEditor.restoreBackup(requests, (await replica.status()).disk?.freeBytes)
       assertChangeSucceeded(result)
       const { torrentCount, peerCount } = stateEditor.store
       const { preview, lostCounts = 0 } = result
@@ -187,6 +184,9 @@ export function clusterHandlers(replica: ControlledReplica): Handlers {
   }
   return awaitingAllShards(handlers, admin)
 }
+
+/** The server would compress a message of 256 KiB, which takes longer than the rest of a backup. */
+const BACKUP_MESSAGE_BYTES = 250 * 1024
 
 /**
  * Yields a backup file in pieces. Only an admin may include credentials, because they include admin tokens.
@@ -203,7 +203,13 @@ async function* backupMessages(
     )
   try {
     const { totalBytes, chunks } = await member.replica.startBackup({ ...request, recipient: name })
-    for await (const chunk of chunks) yield { chunk, totalBytes: BigInt(totalBytes) }
+    for await (const piece of chunks) {
+      // An empty piece is sent too, to show that the replica is working.
+      for (let at = 0; at === 0 || at < piece.length; at += BACKUP_MESSAGE_BYTES) {
+        noteBufferGarbage(BACKUP_MESSAGE_BYTES)
+        yield { chunk: piece.subarray(at, at + BACKUP_MESSAGE_BYTES), totalBytes: BigInt(totalBytes) }
+      }
+    }
   } catch (error) {
     throw ConnectError.from(error, Code.Unavailable)
   }

@@ -2,10 +2,11 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
-import { encodeBackup } from '../../replica-thread/backup-file.ts'
-import { TestSite } from '../../swarm/accounting/fixtures/site.ts'
+import { RECORDS_PER_STEP } from '@skep/wire/steps.ts'
+import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../../swarm/accounting/fixtures/site.ts'
 import { backupOf } from '../../swarm/backup/fixtures/backup.ts'
 import { encodeName } from '../../swarm/credentials/credentials.ts'
+import { restoreStepEntry } from '../../swarm/entries/entry.ts'
 import { CREDENTIAL } from '../../swarm/records/credential.ts'
 import { toBytes } from '../../swarm/records/record.ts'
 import { SESSIONS_CHUNK_MARKER } from '../../swarm/snapshot/restore-chunks.ts'
@@ -14,8 +15,10 @@ import { createRestoreFunction } from './restore.ts'
 /**
  * Restores a backup with one peer each of `ada` and `solo` into a new site. In the backup, ada has `name`.
  */
-async function restore(name: string, freeBytes: bigint, previewSeconds = 0) {
-  const [source, target] = [new TestSite(), new TestSite()]
+async function restore(name: string, freeBytes: bigint, previewSteps = 0) {
+  const torrents = (previewSteps + 1) * RECORDS_PER_STEP
+  const [source, target] = [new TestSite(), new TestSite(bootstrappedStore({ ...SMALL_LIMITS, torrents }))]
+  target.store.control.torrentHighWater = previewSteps * RECORDS_PER_STEP
   source.announce({ event: 'started' }, { user: 'ada' }, { user: 'solo', peerId: 2, port: 2 })
   const { chunks } = backupOf(source.store)
   const wordsOf = (kind: string) => chunks.find((chunk) => chunk.kind === kind)!.words
@@ -24,23 +27,19 @@ async function restore(name: string, freeBytes: bigint, previewSeconds = 0) {
     { chunk: toBytes(wordsOf('swarms')), credentials: toBytes(wordsOf('credentials')) },
     { chunk: toBytes(Int32Array.of(SESSIONS_CHUNK_MARKER, ...wordsOf('sessions'))) },
     { chunk: new Uint8Array(), chunkCount: 2 },
-  ].map((request) => ({ replaceClusterId: '', withPreview: previewSeconds > 0, ...request }))
+  ].map((request) => ({ replaceClusterId: '', withPreview: previewSteps > 0, ...request }))
   const propose = async (entry: Uint8Array) => {
     target.applier.apply(entry)
+    while (target.store.control.isRestoring) target.applier.apply(restoreStepEntry())
     return 'committed' as const
   }
-  async function* readSlowly() {
-    const steps = Array.from({ length: 5 * previewSeconds }, () => null)
-    for await (const piece of encodeBackup(backupOf(target.store).header, steps)) {
-      target.advanceSeconds(0.2)
-      yield piece
-    }
-  }
-  const run = createRestoreFunction(target.store, propose, async () => '')
-  const result = await run(ReadableStream.from(requests), {
-    freeBytes,
-    startBackup: async () => ({ totalBytes: 0, chunks: readSlowly() }),
+  // Each turn of the event loop takes 25 s of cluster time.
+  let turn = setImmediate(function passTime() {
+    target.advanceSeconds(25)
+    turn = setImmediate(passTime)
   })
+  const run = createRestoreFunction(target.store, propose, async () => '')
+  const result = await run(ReadableStream.from(requests), freeBytes).finally(() => clearImmediate(turn))
   return {
     result,
     peers: [target.store.peerCount, target.totalsOf('ada').peers, target.totalsOf('solo').peers],
@@ -59,7 +58,7 @@ test("a restored peer counts for its passkey only if the passkey's number has th
 })
 
 test('a restore takes effect after a preview that takes minutes, as that of a huge table does', async () => {
-  const { result, peers } = await restore('ada', 10_000n, 200)
+  const { result, peers } = await restore('ada', 10_000n, 8)
   assert.deepEqual([result.kind, peers], ['done', [2, 1, 1]])
 })
 

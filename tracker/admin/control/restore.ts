@@ -6,17 +6,16 @@
 
 import { randomBytes } from 'node:crypto'
 import { setImmediate, setTimeout as wait } from 'node:timers/promises'
+import { runInSteps } from '@skep/runtime/steps.ts'
 import { formatSize } from '@skep/wire/format.ts'
 import { BackupCoverage, type RestoreSwarmsRequest } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import { openBackup } from '../../replica-thread/backup-file.ts'
-import type { ReplicaHandle } from '../../replica-thread/handle.ts'
 import { CredentialLookup } from '../../swarm/credentials/credentials.ts'
 import { replaceSwarmsEntry, restoreChunkEntry } from '../../swarm/entries/entry.ts'
 import { EXPORTED_SESSION } from '../../swarm/records/accounting.ts'
 import { CREDENTIAL } from '../../swarm/records/credential.ts'
 import { areWordsEqual, toWords, wordsOf } from '../../swarm/records/record.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
-import { restoreDifference } from '../../swarm/snapshot/difference.ts'
+import { type RestoreDifference, restoreDifference } from '../../swarm/snapshot/difference.ts'
 import {
   isSessionsChunk,
   RestoreChunkValidator,
@@ -33,19 +32,16 @@ import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './tabl
  */
 const PROPOSE_TIMEOUT_MS = 30_000
 const PROPOSE_RETRY_DELAY_MS = 50
-/** A preview reads this many pieces of a backup in about a second. */
-const PREVIEW_PIECES_PER_RENEWAL = 128
+/** During a preview, an empty chunk is staged this often, because the cluster discards an upload that pauses. */
+const RENEW_UPLOAD_MS = 10_000
 /**
  * Free disk space that a restore needs, as a multiple of its chunks: one copy in the log and two snapshots.
  */
 const FREE_DISK_TO_BACKUP_SIZE_RATIO = 3
 
 type RestoreRequest = Pick<RestoreSwarmsRequest, 'replaceClusterId' | 'chunk'> & Partial<RestoreSwarmsRequest>
-/** What a restore needs from its replica: the free disk space, if known, and the current swarms. */
-type RestoreHost = Pick<ReplicaHandle, 'startBackup'> & { readonly freeBytes: bigint | undefined }
-type Preview = Awaited<ReturnType<typeof restoreDifference>>
 type RestoreResult =
-  { readonly kind: 'done'; preview?: Preview; readonly lostCounts?: number } | AdminChangeFailure
+  { readonly kind: 'done'; preview?: RestoreDifference; readonly lostCounts?: number } | AdminChangeFailure
 
 const SLOTS_MOVING: RestoreResult = {
   kind: 'refused',
@@ -58,7 +54,8 @@ export function createRestoreFunction(
   leaderHint: () => Promise<string>,
 ) {
   let busy = false
-  return async (requests: AsyncIterable<RestoreRequest>, host: RestoreHost): Promise<RestoreResult> => {
+  /** `freeBytes` is the replica's free disk space, if known. */
+  return async (requests: AsyncIterable<RestoreRequest>, freeBytes?: bigint): Promise<RestoreResult> => {
     if (busy)
       return {
         kind: 'refused',
@@ -66,7 +63,7 @@ export function createRestoreFunction(
       }
     busy = true
     try {
-      return await new RestoreOperation(store, propose, leaderHint).run(requests, host)
+      return await new RestoreOperation(store, propose, leaderHint).run(requests, freeBytes)
     } finally {
       busy = false
     }
@@ -93,7 +90,7 @@ class RestoreOperation {
     this.ownersAtStart = this.routes.owners().join()
   }
 
-  async run(requests: AsyncIterable<RestoreRequest>, host: RestoreHost): Promise<RestoreResult> {
+  async run(requests: AsyncIterable<RestoreRequest>, freeBytes?: bigint): Promise<RestoreResult> {
     const trials = [new RestoreTrial(this.store)]
     // Hidden swarms are left out if they do not fit.
     if (this.store.hasActiveAccessList) trials.push(new RestoreTrial(this.store, false))
@@ -108,7 +105,7 @@ class RestoreOperation {
         first = request
       }
       if (chunkCount !== undefined) {
-        if (chunkCount === number) return await this.finish(first, trials, host)
+        if (chunkCount === number) return await this.finish(first, trials)
         return {
           kind: 'invalid',
           reason: `expected ${chunkCount} chunks but received ${number}; nothing was replaced`,
@@ -122,10 +119,10 @@ class RestoreOperation {
       if (problem !== null)
         return { kind: 'invalid', reason: `chunk ${number}: ${problem}; nothing was replaced` }
       neededBytes += chunk.length * FREE_DISK_TO_BACKUP_SIZE_RATIO
-      if (host.freeBytes && neededBytes > host.freeBytes)
+      if (freeBytes && neededBytes > freeBytes)
         return {
           kind: 'refused',
-          reason: `the disk has ${formatSize(host.freeBytes)} free, but the restore temporarily needs ${FREE_DISK_TO_BACKUP_SIZE_RATIO} times the size of the backup; nothing was replaced`,
+          reason: `the disk has ${formatSize(freeBytes)} free, but the restore temporarily needs ${FREE_DISK_TO_BACKUP_SIZE_RATIO} times the size of the backup; nothing was replaced`,
         }
       this.findForeignPasskeys(toWords(request.credentials ?? new Uint8Array()))
       for (const trial of trials) trial.addChunk(words)
@@ -143,15 +140,17 @@ class RestoreOperation {
     return this.proposeWithRetry(entry, () => false)
   }
 
-  /** Stages empty chunks while `pieces` are read, because the cluster discards an upload that pauses. */
-  private async *renewingUpload(pieces: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
-    let count = 0
-    for await (const piece of pieces) {
-      const isDue = ++count % PREVIEW_PIECES_PER_RENEWAL === 0
-      const outcome = isDue ? await this.stageChunk(Int32Array.of(SESSIONS_CHUNK_MARKER)) : ''
+  private async preview(trial: RestoreTrial, isUploaded: boolean): Promise<RestoreDifference> {
+    const { store } = this
+    let renewedAtMs = store.timeMs
+    const preview = await runInSteps(restoreDifference(store, trial.trialTable), async () => {
+      await setImmediate()
+      if (!isUploaded || store.timeMs < renewedAtMs + RENEW_UPLOAD_MS) return
+      renewedAtMs = store.timeMs
+      const outcome = await this.stageChunk(Int32Array.of(SESSIONS_CHUNK_MARKER))
       if (outcome !== '') throw new Error(outcome)
-      yield piece
-    }
+    })
+    return { ...preview, added: preview.added - trial.strayPeerCount }
   }
 
   private findForeignPasskeys(records: Int32Array): void {
@@ -211,11 +210,7 @@ class RestoreOperation {
   }
 
   /** Checks the uploaded backup, activates it unless this is a dry run, and checks the result. */
-  private async finish(
-    request: RestoreRequest,
-    trials: readonly RestoreTrial[],
-    host: RestoreHost,
-  ): Promise<RestoreResult> {
+  private async finish(request: RestoreRequest, trials: readonly RestoreTrial[]): Promise<RestoreResult> {
     const { routes, store } = this
     const haveSlotsMoved = (): boolean =>
       routes.pendingMoves().length > 0 ||
@@ -238,11 +233,7 @@ class RestoreOperation {
     const done: RestoreResult = { kind: 'done', lostCounts: trial.countLostCounts() }
     if (request.dryRun || request.withPreview)
       try {
-        const { chunks } = await host.startBackup({ force: true })
-        const pieces = request.dryRun ? chunks : this.renewingUpload(chunks)
-        const current = await openBackup(pieces, { areRecordsValid: true })
-        const preview = await restoreDifference(current.chunks, trial.trialTable)
-        done.preview = { ...preview, added: preview.added - trial.strayPeerCount }
+        done.preview = await this.preview(trial, !request.dryRun)
       } catch (error) {
         return { kind: 'refused', reason: `cannot preview the restore: ${(error as Error).message}` }
       }

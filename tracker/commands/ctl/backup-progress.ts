@@ -2,17 +2,18 @@
 
 import { showProgress } from '@skep/runtime/terminal/streams.ts'
 import { formatCount, formatSize } from '@skep/wire/format.ts'
-import type { OpenedBackup } from '../../replica-thread/backup-file.ts'
+import type { BackupChunk, BackupHeader } from '../../swarm/backup/records.ts'
 
-/** Yields the chunks of a backup. `activity` is a word such as "saving". */
-export async function* withProgress(
+/** Yields the chunks or the pieces of a backup. `activity` is a word such as "saving". */
+export async function* withProgress<Part extends BackupChunk | Uint8Array>(
   activity: string,
-  { header, chunks }: OpenedBackup,
-): OpenedBackup['chunks'] {
+  header: BackupHeader,
+  parts: AsyncIterable<Part>,
+): AsyncGenerator<Part> {
   let bytes = 0
-  for await (const chunk of chunks) {
-    bytes += chunk.words.byteLength
+  for await (const part of parts) {
+    bytes += part instanceof Uint8Array ? part.byteLength : part.words.byteLength
     showProgress(`${activity}: ${formatSize(bytes)} of a backup with ${formatCount(header.peers, 'peer')}`)
-    yield chunk
+    yield part
   }
 }

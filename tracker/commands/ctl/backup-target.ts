@@ -6,12 +6,7 @@ import { basename, dirname, join } from 'node:path'
 import { findLoss, readBackupSignature } from '@skep/runtime/backups/signature.ts'
 import { ExitError } from '@skep/runtime/command.ts'
 import { IO, USAGE } from '@skep/runtime/exit-codes.ts'
-import {
-  encodeBackup,
-  type OpenedBackup,
-  targetOfPartialFile,
-  writeBackup,
-} from '../../replica-thread/backup-file.ts'
+import { type EncodedBackup, targetOfPartialFile, writeBackup } from '../../replica-thread/backup-file.ts'
 import { foreignOwnerOf, returnToOwner } from '../../replica-thread/file-owner.ts'
 import type { BackupHeader } from '../../swarm/backup/records.ts'
 
@@ -23,11 +18,11 @@ type SaveOptions = { readonly force: boolean; readonly dataDir: string }
 /** Writes `backup` to `file`, or to the file that it links to. File errors become an `ExitError`. */
 export async function saveBackupFile(
   file: string,
-  { header, chunks }: OpenedBackup,
+  { header, pieces }: EncodedBackup,
   { force, dataDir }: SaveOptions,
 ): Promise<void> {
-  async function* pieces(): AsyncGenerator<Uint8Array> {
-    yield* encodeBackup(header, chunks)
+  async function* checkedPieces(): AsyncGenerator<Uint8Array> {
+    yield* pieces
     // A file may have appeared during a long download.
     await assertMayReplace(file, header, force)
   }
@@ -35,7 +30,7 @@ export async function saveBackupFile(
     await assertMayReplace(file, header, force)
     const path = statSync(file, { throwIfNoEntry: false }) ? realpathSync(file) : file
     await deleteAbandonedFiles(path).catch(() => {})
-    await writeBackup(path, pieces())
+    await writeBackup(path, checkedPieces())
     // In the folder of the replica's user, that user must be able to read and replace the file later.
     const owner = foreignOwnerOf(dataDir)
     if (owner?.uid === statSync(dirname(path)).uid) returnToOwner(path, owner)

@@ -1,6 +1,6 @@
 // Implements `skep ctl snapshot restore`, which replaces a running cluster's swarms with those in a backup
 // file, or bootstraps a new cluster from it in an empty data directory. It first prints what would be lost.
-// The file must be intact. A running cluster makes all other checks itself (admin/control/restore.ts).
+// The file's checksum must match. A running cluster makes all other checks itself (admin/control/restore.ts).
 
 import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -38,12 +38,15 @@ const CREDENTIALS_NOT_RESTORED_WARNING =
   'warning: a running cluster keeps its own passkeys, client keys and tokens, and all others are invalid in it; ' +
   'to move credentials, restore a backup that has them into an empty --data-dir'
 
-/** Verifies a backup file and returns its header. Rejects with `ExitError`. */
-export async function readBackupHeader(file: string): Promise<BackupHeader> {
+/** Verifies a backup file, or only its start, and returns its header. Rejects with `ExitError`. */
+export async function readBackupHeader(
+  file: string,
+  verifies: 'all' | 'start' = 'all',
+): Promise<BackupHeader> {
   try {
-    const backup = await openBackupFile(file)
-    for await (const _ of withProgress('checking', backup));
-    return backup.header
+    const { header, chunks } = await openBackupFile(file)
+    for await (const _ of withProgress('checking', header, chunks)) if (verifies === 'start') break
+    return header
   } catch (error) {
     throw new ExitError(`${file}: ${describeFileError(error)}`, error instanceof BackupDamaged ? FAILURE : IO)
   }
@@ -51,7 +54,7 @@ export async function readBackupHeader(file: string): Promise<BackupHeader> {
 
 export async function runRestore(context: CtlContext, file: string): Promise<void> {
   const { options, config, client } = context
-  const header = await readBackupHeader(file)
+  const header = await readBackupHeader(file, 'start')
   // A non-empty data directory may hold just the key of a running cluster, as with `skep start --replicas`.
   // If no replica responds, restore into the directory, which fails with an explanation if it has data.
   const status =
@@ -60,9 +63,9 @@ export async function runRestore(context: CtlContext, file: string): Promise<voi
       : isEmptyOrMissing(config.dataDir)
         ? null
         : await client.status({}).catch(() => null)
-  await (status === null
-    ? restoreAsNewCluster(context, file)
-    : restoreIntoRunningCluster(context, file, header, status))
+  if (status !== null) return await restoreIntoRunningCluster(context, file, header, status)
+  await readBackupHeader(file)
+  await restoreAsNewCluster(context, file)
 }
 
 function isEmptyOrMissing(folder: string): boolean {
@@ -142,15 +145,20 @@ async function sendToEachShard(
     const note = mode.dryRun
       ? ''
       : `; ${i} of ${targets.length} shards were restored before, so repeat the restore`
-    responses.push(await atShard(id, call, note))
+    try {
+      responses.push(await atShard(id, call, note))
+    } catch (error) {
+      // The cluster rejects a damaged file, but cannot tell why.
+      if (responses.length === 0) await readBackupHeader(file)
+      throw error
+    }
   }
   return responses
 }
 
 /** Yields the messages of a restore. The last one follows only if the file's checksum matches. */
 async function* restoreRequestsOf(file: string, activity: string, options: object) {
-  const backup = await openBackupFile(file, { areRecordsValid: true })
-  const { header } = backup
+  const { header, chunks } = await openBackupFile(file, { areRecordsValid: true })
   const isPartial = header.missingShards.length > 0 || header.shard !== 0
   const fields = { ...options, coverage: isPartial ? BackupCoverage.PARTIAL : BackupCoverage.COMPLETE }
   let chunkCount = 0
@@ -158,7 +166,7 @@ async function* restoreRequestsOf(file: string, activity: string, options: objec
     chunkCount++
     return { ...fields, chunk: toBytes(words), credentials }
   }
-  for await (const { kind, words } of withProgress(activity, backup)) {
+  for await (const { kind, words } of withProgress(activity, header, chunks)) {
     if (kind === 'swarms') yield requestOf(words)
     if (kind === 'credentials') yield requestOf(Int32Array.of(SESSIONS_CHUNK_MARKER), toBytes(words))
     // A full chunk of sessions has no room for the marker.

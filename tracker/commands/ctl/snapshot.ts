@@ -10,9 +10,12 @@ import { SnapshotResponseSchema } from '@skep/wire/proto/gen/skep/cluster/v1/clu
 import {
   BackupDamaged,
   backupWarningsOf,
+  type EncodedBackup,
+  encodeBackup,
   type OpenedBackup,
   openBackup,
   openBackupFile,
+  passBackupOn,
 } from '../../replica-thread/backup-file.ts'
 import type { BackupRequest } from '../../replica-thread/messages.ts'
 import { mergeChunks, mergeHeaders } from '../../swarm/backup/merge.ts'
@@ -116,32 +119,28 @@ async function saveRunningCluster(context: CtlContext, file: string): Promise<vo
   const sources = shards?.leaders ?? [{ client }]
   // A replica keeps a backup open until its download ends.
   using downloads = new DisposableStack()
-  const backups = await Promise.all(
-    sources.map((source) =>
-      openBackup(
-        downloadBackup(
-          source,
-          request,
-          downloads.adopt(new AbortController(), (call) => call.abort()),
-        ),
-      ),
+  const streams = sources.map((source) =>
+    downloadBackup(
+      source,
+      request,
+      downloads.adopt(new AbortController(), (call) => call.abort()),
     ),
+  )
+  const { header, pieces } = await (streams.length === 1
+    ? passBackupOn(streams[0]!)
+    : Promise.all(streams.map((stream) => openBackup(stream))).then(mergeBackups)
   ).catch(rethrowDamage)
   // A replica that was catching up may have reported an outdated list of shards.
-  if (
-    options.shardOnly !== true &&
-    mergeHeaders(backups.map(({ header }) => header)).missingShards.length > 0
-  )
+  if (options.shardOnly !== true && header.missingShards.length > 0)
     throw new ConnectError(
       'the shards changed meanwhile; no backup was saved, so try again',
       Code.Unavailable,
     )
-  const { header, chunks } = mergeBackups(backups)
-  async function* checkedChunks() {
-    yield* chunks
+  async function* checkedPieces() {
+    yield* pieces
     await shards?.assertNoSlotMoved('no backup was saved, so try again')
   }
-  await saveBackup(context, file, { header, chunks: checkedChunks() })
+  await saveBackup(context, file, { header, pieces: checkedPieces() })
 }
 
 async function* downloadBackup(
@@ -166,8 +165,7 @@ async function* downloadBackup(
 }
 
 /** Returns one backup. `backups` starts with that of shard 0, unless there is only one. */
-function mergeBackups(backups: readonly OpenedBackup[]): OpenedBackup {
-  if (backups.length === 1) return backups[0]!
+function mergeBackups(backups: readonly OpenedBackup[]): EncodedBackup {
   const headers = backups.map(({ header }) => header)
   const header = mergeHeaders(headers)
   const foreign = headers.find(({ deploymentId }) => deploymentId !== header.deploymentId)
@@ -176,7 +174,7 @@ function mergeBackups(backups: readonly OpenedBackup[]): OpenedBackup {
       `the backup of shard ${foreign.shard} is from another deployment than that of shard 0`,
     )
   const parts = backups.map(({ chunks }) => chunks)
-  return { header, chunks: mergeChunks(header, parts) }
+  return { header, pieces: encodeBackup(header, parts.length === 1 ? parts[0]! : mergeChunks(header, parts)) }
 }
 
 async function mergeBackupFiles(context: CtlContext, file: string, parts: string[]): Promise<void> {
@@ -196,12 +194,16 @@ async function mergeBackupFiles(context: CtlContext, file: string, parts: string
   )
 }
 
-async function saveBackup(context: CtlContext, file: string, backup: OpenedBackup): Promise<void> {
+async function saveBackup(
+  context: CtlContext,
+  file: string,
+  { header, pieces }: EncodedBackup,
+): Promise<void> {
   const options = { force: context.options.force === true, dataDir: context.config.dataDir }
-  await saveBackupFile(file, { ...backup, chunks: withProgress('saving', backup) }, options).catch(
+  await saveBackupFile(file, { header, pieces: withProgress('saving', header, pieces) }, options).catch(
     rethrowDamage,
   )
-  printBackup(context, file, backup.header)
+  printBackup(context, file, header)
 }
 
 function rethrowDamage(error: unknown): never {

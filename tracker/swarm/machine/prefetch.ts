@@ -5,7 +5,7 @@
 // only time.
 
 import { peerSlotOfRefresh, REFRESH_IPV6_FLAG } from '../entries/refreshes.ts'
-import { EXTENSION, IPV4_PEER, TORRENT } from '../records/torrent.ts'
+import { EXTENSION, IPV4_PEER, PEER_DETAILS, TORRENT } from '../records/torrent.ts'
 import * as change from '../table/change.ts'
 import * as layout from '../table/layout.ts'
 import * as peerSet from '../table/peer-set.ts'
@@ -31,6 +31,8 @@ export const MAX_PREFETCH_BATCH = BATCH_SIZE
 const MAX_INDEX_PROBES = 8
 /** Maximum number of pages prefetched from one large set of seeders or leechers. */
 const MAX_PREFETCHED_PAGES_PER_SET = 8
+/** The processor itself prefetches the rest of a block that is read in order. */
+const MAX_PREFETCHED_PEERS_PER_BLOCK = 4
 const CACHE_LINE_WORDS = 16
 
 // These arrays hold state for one batch only. As module constants, they exist once per thread and V8 inlines
@@ -119,7 +121,7 @@ export class Prefetcher {
   }
 
   /** Fills in `likelyTorrentOffsets` and returns the number of registered lookups. */
-  private prefetchTorrents(): number {
+  prefetchTorrents(): number {
     const { lookupCount } = this
     this.lookupCount = 0
     const { control } = this.store
@@ -187,6 +189,32 @@ export class Prefetcher {
         (word & REFRESH_IPV6_FLAG) === 0 ? peerSlotOfRefresh(peers4, word) * PEER_WORDS + TIME_BUCKET : 0
     }
     this.prefetchedValueSink = loadCacheLines(peers4.unitInt32s, count)
+  }
+
+  /**
+   * Prefetches the torrents at the first `count` of `likelyTorrentOffsets`, and their first IPv4 peers with
+   * their details, for work that reads or replaces whole swarms.
+   */
+  prefetchSwarms(count: number): void {
+    const { torrentRecords: T, peers4 } = this.store
+    const offsets = this.likelyTorrentOffsets
+    let listed = 0
+    for (let i = 0; i < count; i++)
+      listed = appendCacheLinesOfRange(listed, offsets[i]!, 1, TORRENT_WORDS - 1)
+    this.prefetchedValueSink = loadCacheLines(T, listed)
+    this.prefetchBlocks(count, peers4.unitInt32s, PEER_WORDS)
+    if (peers4.hasDetails) this.prefetchBlocks(count, peers4.peerDetailWords, PEER_DETAILS.wordCount)
+  }
+
+  private prefetchBlocks(count: number, words: Int32Array, unitWords: number): void {
+    const T = this.store.torrentRecords
+    let listed = 0
+    for (let i = 0; i < 2 * count; i++) {
+      const at = setOf(Math.max(0, this.likelyTorrentOffsets[i >> 1]!) + IPV4_SETS, (i & 1) === 1)
+      const size = Math.min(sizeOfSet(T, at), MAX_PREFETCHED_PEERS_PER_BLOCK)
+      if (size > 0) listed = appendCacheLinesOfRange(listed, rootOfSet(T, at) * unitWords, size, unitWords)
+    }
+    this.prefetchedValueSink = loadCacheLines(words, listed)
   }
 
   private prefetchPeers(n: number, changes: boolean): void {

@@ -23,7 +23,7 @@ function writeIndexSlot(store: Store, slot: number, value: number): void {
  */
 export function addTorrentToIndex(store: Store, entry: number): void {
   const { control, controlWords } = store
-  if (control.oldIndexLog2Size === 0 && control.torrentCount > 2 ** control.indexLog2Size * 0.7) {
+  if (control.oldIndexLog2Size === 0 && control.torrentCount > (1 << control.indexLog2Size) * 0.7) {
     Atomics.add(controlWords, SEQLOCK, 1)
     control.oldIndexLog2Size = control.indexLog2Size
     control.indexLog2Size = control.indexLog2Size + 1
@@ -36,7 +36,7 @@ export function addTorrentToIndex(store: Store, entry: number): void {
 
 function insertEntry(store: Store, entry: number): void {
   const level = store.control.indexLog2Size
-  const base = 2 ** level
+  const base = 1 << level
   const mask = base - 1
   let slot = store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT.wordCount) & mask
   while (store.torrentIndex[base + slot] !== 0) slot = (slot + 1) & mask
@@ -49,7 +49,7 @@ function insertEntry(store: Store, entry: number): void {
  */
 function migrateSlotsToNewIndex(store: Store): void {
   const { control, controlWords } = store
-  const base = 2 ** control.oldIndexLog2Size
+  const base = 1 << control.oldIndexLog2Size
   let cursor = control.indexResizeCursor
   for (let n = 0; n < SLOTS_MIGRATED_PER_INSERT && cursor < base; n++, cursor++) {
     const entry = store.torrentIndex[base + cursor]!
@@ -77,7 +77,7 @@ export function removeTorrentFromIndex(store: Store, entry: number): void {
   const { control, controlWords } = store
   Atomics.add(controlWords, SEQLOCK, 1)
   if (control.oldIndexLog2Size !== 0) {
-    const base = 2 ** control.oldIndexLog2Size
+    const base = 1 << control.oldIndexLog2Size
     const slot = findIndexSlot(store, entry, control.oldIndexLog2Size)
     // An empty slot would end probe sequences early. The old table is temporary, so use a tombstone.
     if (slot >= 0) writeIndexSlot(store, base + slot, -1)
@@ -88,7 +88,7 @@ export function removeTorrentFromIndex(store: Store, entry: number): void {
 }
 
 function findIndexSlot(store: Store, entry: number, level: number): number {
-  const base = 2 ** level
+  const base = 1 << level
   const mask = base - 1
   let slot = store.hashInfoHash(store.torrentRecords, (entry - 1) * TORRENT.wordCount) & mask
   for (;;) {
@@ -103,7 +103,7 @@ function findIndexSlot(store: Store, entry: number, level: number): number {
  * Backward-shift deletion (Knuth, TAOCP 6.4, algorithm R), which keeps the current table free of tombstones.
  */
 function deleteWithBackwardShift(store: Store, gap: number): void {
-  const base = 2 ** store.control.indexLog2Size
+  const base = 1 << store.control.indexLog2Size
   const mask = base - 1
   let hole = gap
   let slot = gap

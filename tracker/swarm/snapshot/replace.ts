@@ -9,6 +9,7 @@
 import { StepMeter } from '@skep/wire/steps.ts'
 import { RECORDS_PER_ADOPTION } from '../accounting/sessions.ts'
 import { startRevocationSweep } from '../credentials/record-writer.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../machine/prefetch.ts'
 import { BUILD_TAG_INDEX_AT_PEERS } from '../peers/dual-stack.ts'
 import { IdleCountRoom } from '../peers/idle-torrents.ts'
 import type { TableWriter } from '../peers/table-writer.ts'
@@ -84,6 +85,7 @@ class Replacement {
   private readonly withHidden: boolean
   private readonly routes: ShardRoutes
   private readonly meter = new StepMeter(RECORDS_PER_ENTRY)
+  private readonly prefetcher: Prefetcher
   private readonly idleCounts: IdleCountRoom
   /** For each torrent record of the table, 1 if the backup has that torrent. */
   private readonly isInBackup: Uint8Array
@@ -101,6 +103,7 @@ class Replacement {
     this.withHidden = withHidden
     this.isStepwise = table.store.clusterVersion >= STEPWISE_RESTORE_VERSION
     this.routes = new ShardRoutes(table.store)
+    this.prefetcher = new Prefetcher(table.store)
     this.idleCounts = new IdleCountRoom(table.store)
     this.isInBackup = new Uint8Array(table.store.control.torrentHighWater)
   }
@@ -108,7 +111,8 @@ class Replacement {
   *run(): Generator<void> {
     let hasSessions = false
     for (const chunk of this.chunks()) {
-      for (const record of swarmRecordsOf(chunk)) this.countRecord(record)
+      const records = [...swarmRecordsOf(chunk)]
+      while (records.length > 0) this.countRecords(records.splice(0, MAX_PREFETCH_BATCH))
       hasSessions ||= isSessionsChunk(chunk) && chunk.length > 1
       if (this.meter.isDue(chunk.length / WORDS_PER_RECORD)) yield
     }
@@ -138,16 +142,27 @@ class Replacement {
     return isWanted && this.routes.servesInfoHash(words, at)
   }
 
-  private findTorrent(record: ExportedTorrent): number {
-    return this.table.store.findTorrentOffset(record.memory.words, infoHashOffsetOf(record))
+  private findTorrent(record: ExportedTorrent, guess = -1): number {
+    return this.table.store.findTorrentOffset(record.memory.words, infoHashOffsetOf(record), guess)
   }
 
-  private countRecord(record: ExportedTorrent): void {
+  private countRecords(records: readonly ExportedTorrent[]): void {
+    const { prefetcher } = this
+    records.forEach((record, i) => {
+      prefetcher.queueTorrentForPrefetch(i, record.memory.words, infoHashOffsetOf(record), 0, 0, 0)
+    })
+    prefetcher.prefetchTorrents()
+    records.forEach((record, i) => {
+      this.countRecord(record, prefetcher.likelyTorrentOffsets[i]!)
+    })
+  }
+
+  private countRecord(record: ExportedTorrent, likelyOffset: number): void {
     const { peerCounts } = this
     const { isContinuation, ipv4PeerCount, ipv6PeerCount } = record
     if (!isContinuation) {
       const isRestored = this.isRestored(record.memory.words, infoHashOffsetOf(record))
-      const k = isRestored ? this.findTorrent(record) : -1
+      const k = isRestored ? this.findTorrent(record, likelyOffset) : -1
       peerCounts.push(isRestored ? 0 : LEFT_OUT)
       this.offsets.push(k)
       if (k >= 0) this.isInBackup[k / TORRENT.wordCount] = 1
@@ -203,6 +218,7 @@ class Replacement {
           isStepOver = false
           yield
         }
+        if ((number + 1) % MAX_PREFETCH_BATCH === 0) this.prefetchSwarms(number + 1)
         builder.likelyOffset = this.offsets[number + 1] ?? -1
         builder.addRecord(record, isDue)
         const peers = record.ipv4PeerCount + record.ipv6PeerCount
@@ -210,6 +226,13 @@ class Replacement {
         if (this.meter.isDue(RECORDS_PER_TORRENT + peers * recordsPerPeer)) isStepOver = true
       }
     builder.installRestoredSwarm()
+  }
+
+  /** Prefetches the old swarms from this number on. Their memory is freed, and then holds the next new ones. */
+  private prefetchSwarms(first: number): void {
+    const offsets = this.offsets.slice(first, first + MAX_PREFETCH_BATCH)
+    this.prefetcher.likelyTorrentOffsets.set(offsets)
+    this.prefetcher.prefetchSwarms(offsets.length)
   }
 
   /** True if the backup's torrent with this number is to be restored in the current pass. */

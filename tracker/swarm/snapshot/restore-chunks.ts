@@ -11,6 +11,7 @@
 
 import { StepMeter } from '@skep/wire/steps.ts'
 import type { InfoHashFilter } from '../accounting/sessions.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../machine/prefetch.ts'
 import { EXPORTED_SESSION } from '../records/accounting.ts'
 import { areWordsEqual, type CursorOf, copyWords, type ReadonlyWords, wordsAfter } from '../records/record.ts'
 import {
@@ -72,7 +73,14 @@ export function* exportSwarms(store: Store, isSelected: InfoHashFilter): Generat
     words[at + INFO_HASH_WORDS] = k
   }
   yield* torrents.sort()
+  const prefetcher = new Prefetcher(store)
   for (let i = 0; i < torrents.count; i++) {
+    if (i % MAX_PREFETCH_BATCH === 0) {
+      const count = Math.min(MAX_PREFETCH_BATCH, torrents.count - i)
+      for (let j = 0; j < count; j++)
+        prefetcher.likelyTorrentOffsets[j] = words[torrents.offsetAt(i + j) + INFO_HASH_WORDS]!
+      prefetcher.prefetchSwarms(count)
+    }
     if (meter.isDue()) yield null
     const at = torrents.offsetAt(i)
     // A torrent is listed twice if it was dropped and created again between two steps.
@@ -130,8 +138,8 @@ export class RestoreChunkWriter {
     copyWords(store.torrentRecords, k, infoHash, 0, INFO_HASH_WORDS)
     this.copyLivePeers(k, false, peers4)
     this.copyLivePeers(k, true, peers6)
-    if (peers4.count > 1) yield* peers4.sort()
-    if (peers6.count > 1) yield* peers6.sort()
+    if (!peers4.sortIfFew()) yield* peers4.sort()
+    if (!peers6.sortIfFew()) yield* peers6.sort()
     let next4 = 0
     let next6 = 0
     let isContinuation = false
@@ -142,7 +150,7 @@ export class RestoreChunkWriter {
       const record = this.record.moveTo(this.writeOffset)
       record.isContinuation = isContinuation
       record.hasDetails = hasPeerDetails
-      record.infoHash = infoHash
+      copyWords(infoHash, 0, this.chunk, infoHashOffsetOf(record), INFO_HASH_WORDS)
       record.downloadCount = downloadCount
       record.emptyAge = emptyAge
       record.publicationWords = publication?.length ?? 0

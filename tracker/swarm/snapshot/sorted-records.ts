@@ -45,6 +45,13 @@ export class SortedRecords {
     return this.order[position]! >>> 2
   }
 
+  /** Sorts a short list at once, which is much cheaper than `sort`. Returns false for a longer one. */
+  sortIfFew(): boolean {
+    if (this.count > MAX_RECORDS_FOR_INSERTION_SORT) return false
+    this.sortByInsertion(0, this.count, 0)
+    return true
+  }
+
   /** Sorts the records. It yields after each step. */
   *sort(): Generator<null> {
     const { bucketEnds, keyBytes } = this

@@ -6,7 +6,6 @@ import { formatCount } from '@skep/wire/format.ts'
 import { PeerLifetime } from '../peers/expiry.ts'
 import { IdleCountRoom } from '../peers/idle-torrents.ts'
 import { TableWriter } from '../peers/table-writer.ts'
-import { INITIAL_INDEX_LOG2_SIZE } from '../peers/torrent-index.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { isTorrentAllowed } from '../table/access.ts'
 import { allocateTableBuffers, Store } from '../table/store.ts'
@@ -36,7 +35,8 @@ export class RestoreTrial {
     this.store = store
     this.trialTable = new Store(allocateTableBuffers({ ...store.limits, details: false }, true))
     const { control, hashing } = this.trialTable
-    control.indexLog2Size = INITIAL_INDEX_LOG2_SIZE
+    // A backup is usually about as large as the table, so the index need not grow.
+    control.indexLog2Size = store.control.indexLog2Size
     control.hashKey = store.control.hashKey
     hashing.reloadHashKey()
     this.builder = new SwarmBuilder(new TableWriter(this.trialTable, store), {

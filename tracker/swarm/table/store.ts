@@ -317,8 +317,12 @@ export class Store {
    */
   forEachPeer(k: number, v6: boolean, visit: (unit: number, seeder: boolean) => void): void {
     const pair = this.pairOffsetOf(k, v6)
-    for (const seeder of pair < 0 ? [] : [false, true])
-      this.peersOf(v6).forEachUnit(this.setsOf(v6), setOf(pair, seeder), (unit) => visit(unit, seeder))
+    const sets = this.setsOf(v6)
+    for (let i = 0; pair >= 0 && i < 2; i++) {
+      const seeder = i === 1
+      if (sizeOfSet(sets, setOf(pair, seeder)) > 0)
+        this.peersOf(v6).forEachUnit(sets, setOf(pair, seeder), (unit) => visit(unit, seeder))
+    }
   }
 
   /** Returns the hash of an info_hash, which selects its first index slot after masking. */
