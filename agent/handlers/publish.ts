@@ -98,7 +98,9 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
     trackerUrls.map((url) => [url]),
   )
   const original = { bytes: created.torrentFileBytes, contents, trackerTiers, isCreatedByThisAgent: true }
-  const restriction = { unlisted: !isPublic, isRegistered: !isShare }
+  // The tracker of `skep start` is left out, because the torrent follows it to a new address.
+  const publishedTo = trackerUrls.filter((url) => !context.colocatedTrackerUrls.includes(url)).map(publicUrl)
+  const restriction = { unlisted: !isPublic, isRegistered: !isShare, publishedTo }
   const { bytes } = exportForSharing({ ...original, unlisted: false }, passkeys)
   // Store Skep tracker URLs without their passkeys. Each announce takes the passkey from the agent's
   // current options, so a renewed passkey takes effect.
@@ -107,7 +109,7 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   for (const existing of session.findByInfoHashes(contents)) {
     existing.throwIfRefused('merge')
     if (!isShare || existing.record.paused) await existing.setUnlisted(!isPublic)
-    if (!isShare) await existing.updateRecord({ isRegistered: true })
+    if (!isShare) await existing.updateRecord({ isRegistered: true, publishedTo })
   }
   const { infoHash, known } = await session.add(
     { ...contents, tiers, link: null, file: { bytes, contents } },

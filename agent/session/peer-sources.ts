@@ -71,7 +71,7 @@ export function startPeriodicScrape(context: SessionContext, owner: DiscoveredTo
   const { trackerClient, extraTrackerUrls } = context
   const { record, infoHashes } = owner
   let views: readonly TrackerStatus[] = []
-  trackerClient.addToAllowlist(record.trackers)
+  trackerClient.addToAllowlist([...record.trackers, ...record.publishedTo])
   const ownUrls = withPersonalUrls(record.tiers, [...record.trackers, ...extraTrackerUrls]).flat()
   const stop = trackerClient.startPeriodicScrape(
     infoHashes[0]!,
@@ -206,8 +206,8 @@ export class ActiveDiscovery {
    */
   updateTrackers(addedByUser: readonly string[] = []): void {
     const { trackerClient, extraTrackerUrls } = this.context
-    const { trackers, tiers } = this.owner.record
-    trackerClient.addToAllowlist(trackers)
+    const { trackers, tiers, publishedTo } = this.owner.record
+    trackerClient.addToAllowlist([...trackers, ...publishedTo])
     const added = [...trackers, ...extraTrackersOf(this.context, this.owner)]
     const extraTiers: (readonly string[])[] = added.map((url) => [url])
     // Skep trackers discovered on the LAN are used only for a torrent without trackers of its own. They are

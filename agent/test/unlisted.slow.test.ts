@@ -173,6 +173,20 @@ test('what was published to the tracker of `skep start` follows it to a new addr
   assert.deepEqual(tiersToHandOut(context, swarm), [[after.url], [before.url]])
 })
 
+test('a published torrent still reaches its local tracker when the agent gets another one', async (t) => {
+  const [before, after] = [await startTracker(t), await startTracker(t)]
+  const first = await startAgent(t, { trackers: [before.url] })
+  const torrent = (await first.publish('plan')).infoHash
+  await first.stop()
+  const { client } = await startAgent(t, { trackers: [after.url] }, first.baseDir)
+  const problem = await until('the announce ends', 30_000, async () => {
+    const { trackers } = await client.request({ command: 'show', torrent, parts: ['trackers'] })
+    return trackers![0]?.problem
+  })
+  assert.match(problem, /\bno$/)
+  assert.deepEqual(after.requests, [])
+})
+
 test('the links and files of a published torrent name a tracker that it got later first', async (t) => {
   const [before, after] = [await startTracker(t), await startTracker(t)]
   const { client, publish } = await startAgent(t, { trackers: [before.url] })

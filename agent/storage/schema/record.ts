@@ -81,6 +81,8 @@ export const RecordFields = v.object({
   unlisted: flag,
   /** True if this agent has published the torrent to its trackers, and registers its name and size there. */
   isRegistered: flag,
+  /** The trackers that it was published to, without passkeys. They stay allowed if `--tracker` changes. */
+  publishedTo: list(v.string()),
   /** True if the user allows the torrent to overwrite existing files when it first starts. */
   overwrite: flag,
   /** Set while the torrent's removal can be undone (session/removals.ts). */
