@@ -30,8 +30,10 @@ export type Lab = {
   readonly inside: readonly string[]
   readonly outside: readonly string[]
   on(node: string): readonly string[]
-  /** Addresses of external host 1. */
+  /** The addresses that the simulated users have on external host 1. */
   readonly outsideAddresses: readonly string[]
+  /** An address of that host that no simulated user has. */
+  readonly spareAddress: string
   nodeAddress(node: string): string
   /** Powers a node off or on, disconnects or reconnects its network, or imports an image archive. */
   changeNodeState(verb: 'kill' | 'start' | 'cut' | 'heal' | 'load', what: string): Promise<void>
@@ -59,6 +61,7 @@ export function labAt(state: string, bin: string, count: number, ipv6 = false): 
     outside: [LAB_SCRIPT, 'client', '1'],
     on: (node) => [LAB_SCRIPT, 'on', node],
     outsideAddresses: Array.from({ length: 8 }, (_, i) => `${prefix}${211 + i}`),
+    spareAddress: `${prefix}201`,
     nodeAddress: (node) => `${prefix}1${node.slice('node'.length)}`,
     async changeNodeState(verb, what) {
       const done = await runProgram([LAB_SCRIPT, verb, what], { env, timeoutMs: IMAGE_LOAD_TIMEOUT_MS })

@@ -93,16 +93,16 @@ async function enableTlsAndSigning(context: ScenarioContext, torrent: string): P
     'cluster.passkeys': 'optional',
     'agents.clientKeySecret': KEY_SECRET_NAME,
   })
-  await waitFor('an agent announces over HTTPS', 240, async () => {
-    const { trackers } = await runAgentCommand<{ trackers: TrackerRow[] }>(
-      context,
-      AGENT_PODS[1],
-      'show',
-      torrent,
-    )
-    const working = trackers.find(({ url, state }) => url.startsWith('https:') && state === 'working')
-    return working === undefined ? JSON.stringify(trackers) : undefined
-  })
+  const waitForAnnounce = (pod: string, scheme: string): Promise<unknown> =>
+    waitFor(`${pod} announces to a URL with ${scheme}`, 80, async () => {
+      const { trackers } = await runAgentCommand<{ trackers: TrackerRow[] }>(context, pod, 'show', torrent)
+      const working = trackers.find(({ url, state }) => url.startsWith(scheme) && state === 'working')
+      return working === undefined ? JSON.stringify(trackers) : undefined
+    })
+  // The publisher keeps to the tracker in the links that it has handed out.
+  await waitForAnnounce(AGENT_PODS[1], 'udp:')
+  await runAgentCommand(context, AGENT_PODS[0], 'add', torrent)
+  await waitForAnnounce(AGENT_PODS[0], 'https:')
   await waitFor('the tracker accepts a signed announce', 60, async () => {
     const [one] = await runCtl<{ seenSecondsAgo: number | null }[]>(context, 'keys')
     return one?.seenSecondsAgo == null ? 'the client key has not been used' : undefined

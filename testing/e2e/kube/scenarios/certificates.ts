@@ -133,7 +133,9 @@ export const deniedScenario: Scenario = {
   needsTestCluster: true,
   minutes: 2,
   async run(context) {
-    const [neighbor, address] = context.target.lab!.outsideAddresses as [string, string]
+    // The peers of a denied address are not handed out, which the users' checker would report as a loss.
+    const { spareAddress: address, outsideAddresses } = context.target.lab!
+    const neighbor = outsideAddresses[0]!
     const want = (wanted: boolean): Promise<void> =>
       waitFor(`${address} ${wanted ? '' : 'not '}answered`, 30, async () => {
         if (!(await isAnnounceAnswered(context, neighbor))) return `${neighbor} gets no response`
