@@ -1,5 +1,6 @@
 // Reads the credentials of a backup (export.ts), and their totals.
 
+import { StepMeter } from '@skep/wire/steps.ts'
 import { hasPasskeyHash, isHidden, isStaged } from '../credentials/credentials.ts'
 import type { FrozenCredentials } from '../credentials/frozen-view.ts'
 import { CREDENTIAL } from '../records/credential.ts'
@@ -56,9 +57,15 @@ function exportNextRecords(view: FrozenCredentials, count: number, hasCredential
 
 /** Yields the usage counters, and null after a step without any. */
 export function* totalsChunksOf(store: Store): Generator<BackupChunk | null> {
-  const { state } = store.credentials
-  for (let first = 0; first < state.highWater; first += RECORDS_PER_CHUNK) {
-    const words = exportTotals(store, first, Math.min(first + RECORDS_PER_CHUNK, state.highWater))
-    yield words.length === 0 ? null : { kind: 'totals', words }
-  }
+  const { credentials } = store
+  const meter = new StepMeter()
+  for (let slot = 0; slot < credentials.state.highWater;)
+    if (credentials.peek(slot).lastSeen !== 0) {
+      const first = slot
+      slot = Math.min(first + RECORDS_PER_CHUNK, credentials.state.highWater)
+      yield { kind: 'totals', words: exportTotals(store, first, slot) }
+    } else {
+      slot++
+      if (meter.isDue()) yield null
+    }
 }
