@@ -3,10 +3,20 @@
 
 import { Code, ConnectError } from '@connectrpc/connect'
 import type { PasskeyColumns } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
-import type { ImportRow } from './passkey-import.ts'
+import type { ImportRowOptions } from '../../swarm/credentials/credential-entry.ts'
 
 /** Maximum number of rows per call. Their log entry has at most about 330 KB. */
 export const MAX_IMPORT_ROWS_PER_CALL = 2000
+
+export type ImportRow = ImportRowOptions & {
+  readonly name: string
+  /** '' keeps the passkey of an existing name. */
+  readonly passkey: string
+  /** If true, the row is imported even if its passkey was revoked. */
+  readonly reinstate?: boolean
+  /** The row's line in its file, for error messages. 0 means its position in the batch. */
+  readonly line: number
+}
 
 export type ImportColumns = Omit<PasskeyColumns, `$${string}`>
 

@@ -23,18 +23,8 @@ import {
 import { copyWords } from '../../swarm/records/record.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import type { Store } from '../../swarm/table/store.ts'
-import { MAX_IMPORT_ROWS_PER_CALL } from './columns.ts'
+import { type ImportRow, MAX_IMPORT_ROWS_PER_CALL } from './columns.ts'
 import type { AdminChangeFailure, AdminChangeResult } from './table-editor.ts'
-
-export type ImportRow = ImportRowOptions & {
-  readonly name: string
-  /** '' keeps the passkey of an existing name. */
-  readonly passkey: string
-  /** If true, the row is imported even if its passkey was revoked. */
-  readonly reinstate?: boolean
-  /** The row's line in its file, for error messages. 0 means its position in the batch. */
-  readonly line: number
-}
 
 export type ImportBatch = {
   /** The ID that the previous batch returned, or 0 to start an import. */

@@ -21,7 +21,7 @@ import { SnapshotRestorer, takeSnapshot } from '../../swarm/snapshot/snapshot.ts
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { readOwnTransfers } from './accounting.ts'
 import { createClusterStateEditor } from './changes.ts'
-import type { ImportRow } from './passkey-import.ts'
+import type { ImportRow } from './columns.ts'
 import { listOwnSessions, readOwnLines } from './presence.ts'
 
 const LIMITS = { ...SMALL_LIMITS, details: true }

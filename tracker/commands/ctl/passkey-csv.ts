@@ -3,7 +3,7 @@
 
 import { formatNumber } from '@skep/wire/format.ts'
 import { CsvError, parse } from 'csv-parse/sync'
-import type { ImportRow } from '../../admin/control/passkey-import.ts'
+import type { ImportRow } from '../../admin/control/columns.ts'
 import { validateImportRow } from '../../swarm/credentials/credential-entry.ts'
 import { MAX_CREDENTIALS } from '../../swarm/table/layout.ts'
 import {
@@ -145,7 +145,7 @@ function forEachRow(
 
 class TooManyRows extends Error {}
 
-/** Returns the trimmed cells of a line, or null if it may be too long or a quotation mark is inside a cell. */
+/** Returns the trimmed cells of a line, or null if it may be too long or has a quote inside a cell. */
 function splitSimpleLine(line: string, delimiter: string): string[] | null {
   if (line.length > MAX_ROW_BYTES / 3) return null
   const hasQuote = line.includes('"')

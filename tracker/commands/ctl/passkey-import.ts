@@ -10,11 +10,11 @@ import { formatCount, formatNumber } from '@skep/wire/format.ts'
 import { PasskeyMode } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import {
   type ImportColumns,
+  type ImportRow,
   MAX_IMPORT_ROWS_PER_CALL,
   toImportColumns,
   toImportRows,
 } from '../../admin/control/columns.ts'
-import type { ImportRow } from '../../admin/control/passkey-import.ts'
 import { REVOKED_PASSKEYS_VERSION } from '../../swarm/table/cluster-version.ts'
 import { type Columns, FIELDS, ignoredColumnsOf } from './passkey-columns.ts'
 import { readPasskeyCsv } from './passkey-csv.ts'
