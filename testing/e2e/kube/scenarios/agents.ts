@@ -94,15 +94,15 @@ async function enableTlsAndSigning(context: ScenarioContext, torrent: string): P
     'agents.clientKeySecret': KEY_SECRET_NAME,
   })
   const waitForAnnounce = (pod: string, scheme: string): Promise<unknown> =>
-    waitFor(`${pod} announces to a URL with ${scheme}`, 80, async () => {
+    waitFor(`${pod} announces to a URL with ${scheme}`, 240, async () => {
       const { trackers } = await runAgentCommand<{ trackers: TrackerRow[] }>(context, pod, 'show', torrent)
       const working = trackers.find(({ url, state }) => url.startsWith(scheme) && state === 'working')
       return working === undefined ? JSON.stringify(trackers) : undefined
     })
+  // The first pod is replaced last.
+  await waitForAnnounce(AGENT_PODS[0], 'https:')
   // The publisher keeps to the tracker in the links that it has handed out.
   await waitForAnnounce(AGENT_PODS[1], 'udp:')
-  await runAgentCommand(context, AGENT_PODS[0], 'add', torrent)
-  await waitForAnnounce(AGENT_PODS[0], 'https:')
   await waitFor('the tracker accepts a signed announce', 60, async () => {
     const [one] = await runCtl<{ seenSecondsAgo: number | null }[]>(context, 'keys')
     return one?.seenSecondsAgo == null ? 'the client key has not been used' : undefined
@@ -187,6 +187,7 @@ export const pairingScenario: Scenario = {
       ...AGENT_PODS.map((pod) => ({ url: `${origin}/#/agents`, wanted: `${pod}.txt` })),
     ])
     const [{ infoHash }] = await runAgentCommand<[{ infoHash: string }]>(context, AGENT_PODS[1], 'list')
+    await runAgentCommand(context, AGENT_PODS[0], 'add', infoHash)
     await enableTlsAndSigning(context, infoHash)
   },
   end: removeAgents,
