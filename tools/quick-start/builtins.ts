@@ -36,14 +36,14 @@ export const lazyRequires: Plugin = {
   },
 }
 
-/** Declares a placeholder that loads the module `id` when a member is read. It supports nothing but reading. */
+/** Declares a placeholder that loads the module `id` when a member is read. It supports only reading. */
 function lazyModule(name: string, id: string): string {
   return `let ${name} = new Proxy({}, { get: (_, key) => (${name} = process.getBuiltinModule("node:${id}"))[key] });`
 }
 
 /**
- * Declares `names`, which are `NAME`, `* as NAME` or `{ A, B as C }`, from the module `id`. The functions of a rarely used
- * module are placeholders that load it and replace themselves when they are first called.
+ * Declares `names`, which are `NAME`, `* as NAME` or `{ A, B as C }`, from the module `id`. The namespace and
+ * the functions of a rarely used module are placeholders that load it and replace themselves at first use.
  */
 function declarationOf(names: string, id: string): string {
   const module = `process.getBuiltinModule("node:${id}")`
