@@ -31,7 +31,7 @@ const PARTIAL_FILE_PATTERN = /^(.+)\.[0-9a-f]{12}\.part$/
 const SHA256_DIGEST_BYTES = 32
 const FSYNC_INTERVAL_BYTES = 4 * 1024 * 1024
 /** Large chunks share a piece of about this size, because each piece costs a call to the replica thread. */
-const [LARGE_CHUNK_BYTES, PIECE_BYTES] = [64 * 1024, 1024 * 1024]
+const [LARGE_CHUNK_BYTES, PIECE_BYTES] = [64 * 1024, 512 * 1024]
 const READ_BYTES = 256 * 1024
 /** The start of a chunk. `kind` is a position in RECORD_KINDS. */
 const CHUNK_HEADER = defineRecord({ kind: int32 })

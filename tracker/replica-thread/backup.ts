@@ -88,15 +88,19 @@ export class BackupStreams {
     if (!backup.isForced && !this.hasCurrentTable(nowMs) && !isServingOrWaiting(this.components, nowMs))
       throw new Error('the replica stopped serving during the backup; try again at a replica that is serving')
     const chunk = backup.unsent.length > 0 ? backup.unsent : (await backup.fileChunks.next()).value
-    if (chunk === undefined) this.endBackup(id)
-    if (chunk === undefined || backup.progress === null) return chunk ?? null
+    if (chunk === undefined) {
+      this.endBackup(id)
+      return null
+    }
     const { bulkPacer } = this.components
-    const bytes = bulkPacer.pieceBytesTo()
-    // A part is copied, because a message to the main thread would clone the whole buffer of a view.
-    const piece = bytes >= chunk.buffer.byteLength ? chunk : Uint8Array.prototype.slice.call(chunk, 0, bytes)
-    backup.unsent = chunk.subarray(piece.length)
-    await bulkPacer.admit(piece.length)
-    backup.progress.bytes += piece.length
+    const bytes = Math.min(chunk.length, backup.progress === null ? Infinity : bulkPacer.pieceBytesTo())
+    // The piece moves to the main thread with its whole buffer, which nothing else may use.
+    const isWhole = bytes > Buffer.poolSize && bytes === chunk.buffer.byteLength
+    const piece = isWhole ? chunk : new Uint8Array(chunk.subarray(0, bytes))
+    backup.unsent = chunk.subarray(bytes)
+    if (backup.progress === null) return piece
+    await bulkPacer.admit(bytes)
+    backup.progress.bytes += bytes
     return piece
   }
 

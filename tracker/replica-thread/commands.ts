@@ -95,14 +95,18 @@ export function createCommands(
   }
 }
 
-/** Runs a command and sends its response. */
+/** Runs a command and sends its response. One that is bytes takes its buffer along, which saves two copies. */
 export function runCommand(
   { emitToMainThread }: ReplicaComponents,
   commands: ReplicaCommands,
   { name, args, commandId }: Extract<ReplicaCommand, { kind: 'call' }>,
 ): void {
   const result: unknown = Reflect.apply(commands[name as keyof ReplicaCommands], commands, args)
-  const respond = (value: unknown): void => emitToMainThread({ kind: 'response', commandId, value })
+  const respond = (value: unknown): void =>
+    emitToMainThread(
+      { kind: 'response', commandId, value },
+      value instanceof Uint8Array ? [value.buffer as ArrayBuffer] : [],
+    )
   // If the command finishes synchronously, respond at once, before any other work runs.
   if (!(result instanceof Promise)) respond(result)
   else

@@ -46,7 +46,7 @@ export type ReplicaHost = {
   readonly loadCore: () => Promise<Core>
   /** The highest cluster version that this release supports. */
   readonly maxClusterVersion: number
-  readonly emitToMainThread: (event: ReplicaThreadEvent) => void
+  readonly emitToMainThread: (event: ReplicaThreadEvent, transferred?: ArrayBuffer[]) => void
   /** Adds a listener for the main thread's commands. */
   readonly onCommand: (listener: (command: ReplicaCommand) => void) => void
 }

@@ -31,8 +31,8 @@ import { startReplica } from './startup.ts'
 const options = workerData as ReplicaOptions
 const mainThreadPort = parentPort!
 
-function emitToMainThread(event: ReplicaThreadEvent): void {
-  mainThreadPort.postMessage(event)
+function emitToMainThread(event: ReplicaThreadEvent, transferred: ArrayBuffer[] = []): void {
+  mainThreadPort.postMessage(event, transferred)
 }
 
 /** Memory limit of the Raft core (Go compiled to WebAssembly), near which it collects garbage more often. */
