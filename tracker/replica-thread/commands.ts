@@ -95,7 +95,7 @@ export function createCommands(
   }
 }
 
-/** Runs a command and sends its response. One that is bytes takes its buffer along, which saves two copies. */
+/** Runs a command and sends its response. Bytes take their buffer along, which saves two copies. */
 export function runCommand(
   { emitToMainThread }: ReplicaComponents,
   commands: ReplicaCommands,

@@ -32,7 +32,7 @@ import type { AdminChangeFailure, AdminChangeResult, ProposeEntry } from './tabl
  */
 const PROPOSE_TIMEOUT_MS = 30_000
 const PROPOSE_RETRY_DELAY_MS = 50
-/** During a preview, an empty chunk is staged this often, because the cluster discards an upload that pauses. */
+/** A preview stages an empty chunk this often, because the cluster discards an upload that pauses. */
 const RENEW_UPLOAD_MS = 10_000
 /**
  * Free disk space that a restore needs, as a multiple of its chunks: one copy in the log and two snapshots.

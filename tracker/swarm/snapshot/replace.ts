@@ -228,7 +228,7 @@ class Replacement {
     builder.installRestoredSwarm()
   }
 
-  /** Prefetches the old swarms from this number on. Their memory is freed, and then holds the next new ones. */
+  /** Prefetches the old swarms from this number on. Once freed, their memory holds the next new ones. */
   private prefetchSwarms(first: number): void {
     const offsets = this.offsets.slice(first, first + MAX_PREFETCH_BATCH)
     this.prefetcher.likelyTorrentOffsets.set(offsets)
