@@ -5,7 +5,7 @@
 // protocol/packet.ts handles the individual datagrams.
 
 import { EXPIRED, NO_LEADER } from '../../announce/outcomes.ts'
-import { MAX_PREFETCH_BATCH } from '../../swarm/machine/prefetch.ts'
+import { MAX_PREFETCH_BATCH } from '../../swarm/peers/prefetch.ts'
 import { MAX_BATCH_SIZE } from '../../threads/batch-delay.ts'
 import {
   APPLIED,

@@ -40,6 +40,7 @@ import {
 import { unpackRefreshes } from '../entries/refreshes.ts'
 import { keepLifetimeOfStoredPeers, sweepExpiredPeers } from '../peers/expiry.ts'
 import { restartEvictions } from '../peers/hidden-swarms.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../peers/prefetch.ts'
 import {
   endOwnershipOfRemovedMember,
   endWebPeerOwnership,
@@ -91,7 +92,6 @@ import { PUBLICATION_RECORD, publicationRecordWordCount } from '../table/publica
 import { type Settings, settingsOfVersion, writeSettings } from '../table/settings.ts'
 import type { Store } from '../table/store.ts'
 import { growTable } from './grow.ts'
-import { MAX_PREFETCH_BATCH, Prefetcher } from './prefetch.ts'
 
 /** Maximum advance of cluster time per entry, in milliseconds. */
 export const MAX_CLOCK_ADVANCE_PER_ENTRY_MS = 2000

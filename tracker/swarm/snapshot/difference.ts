@@ -3,7 +3,7 @@
 
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
 import { StepMeter } from '@skep/wire/steps.ts'
-import { MAX_PREFETCH_BATCH, Prefetcher } from '../machine/prefetch.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../peers/prefetch.ts'
 import { toBytes } from '../records/record.ts'
 import { INFO_HASH_WORDS, TORRENT } from '../records/torrent.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'

@@ -11,7 +11,7 @@
 
 import { StepMeter } from '@skep/wire/steps.ts'
 import type { InfoHashFilter } from '../accounting/sessions.ts'
-import { MAX_PREFETCH_BATCH, Prefetcher } from '../machine/prefetch.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../peers/prefetch.ts'
 import { EXPORTED_SESSION } from '../records/accounting.ts'
 import { areWordsEqual, type CursorOf, copyWords, type ReadonlyWords, wordsAfter } from '../records/record.ts'
 import {

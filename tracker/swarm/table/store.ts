@@ -333,7 +333,7 @@ export class Store {
   /**
    * Returns the word offset of the torrent with the info_hash at words[at], or -1. Sets
    * `lastLookupSeqlockValue` if it is found. `guess` is the offset of a record to try first
-   * (tracker/swarm/machine/prefetch.ts).
+   * (tracker/swarm/peers/prefetch.ts).
    */
   findTorrentOffset(words: ReadonlyWords, at: number, guess = -1): number {
     return guess >= 0 && this.hasInfoHash(guess, words, at) ? guess : this.searchIndex(words, at)

@@ -1,10 +1,10 @@
-// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/machine/prefetch.ts).
+// Passes the announces that a UDP worker is about to process to the prefetcher (swarm/peers/prefetch.ts).
 // They are either received datagrams or committed changes. Announces that were not prefetched are processed
 // normally.
 
 import { SOCKADDR_WORDS } from '@skep/native/sockaddr.ts'
 import * as wire from '@skep/wire/tracker/udp-tracker.ts'
-import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/machine/prefetch.ts'
+import { MAX_PREFETCH_BATCH, Prefetcher } from '../../../swarm/peers/prefetch.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import {
   CHANGE_ADDRESS_OFFSET,
