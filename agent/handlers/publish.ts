@@ -109,7 +109,8 @@ export async function publishPath(session: Session, request: PublishRequest): Pr
   for (const existing of session.findByInfoHashes(contents)) {
     existing.throwIfRefused('merge')
     if (!isShare || existing.record.paused) await existing.setUnlisted(!isPublic)
-    if (!isShare) await existing.updateRecord({ isRegistered: true, publishedTo })
+    const allPublishedTo = [...new Set([...existing.record.publishedTo, ...publishedTo])]
+    if (!isShare) await existing.updateRecord({ isRegistered: true, publishedTo: allPublishedTo })
   }
   const { infoHash, known } = await session.add(
     { ...contents, tiers, link: null, file: { bytes, contents } },

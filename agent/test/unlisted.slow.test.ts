@@ -187,6 +187,17 @@ test('a published torrent still reaches its local tracker when the agent gets an
   assert.deepEqual(after.requests, [])
 })
 
+test('a torrent that is published again still reaches the local tracker of its earlier links', async (t) => {
+  const [before, after] = [await startTracker(t), await startTracker(t)]
+  const first = await startAgent(t, { trackers: [before.url] })
+  const torrent = (await first.publish('plan')).infoHash
+  const path = join(first.baseDir, 'files', 'plan')
+  await first.client.request({ command: 'publish', path, trackers: [after.url] })
+  await first.stop()
+  const { session } = await startTestSession(first.baseDir, {})
+  assert.deepEqual(session.requireTorrent(torrent).record.publishedTo, [before.url, after.url])
+})
+
 test('the links and files of a published torrent name a tracker that it got later first', async (t) => {
   const [before, after] = [await startTracker(t), await startTracker(t)]
   const { client, publish } = await startAgent(t, { trackers: [before.url] })
