@@ -9,7 +9,9 @@ import { ctlCommand } from './main.ts'
 
 test('a long list is printed in parts, and in order', async (t) => {
   const { root, port } = await startControlApiFixture(t)
-  const entries = Array.from({ length: 33_000 }, (_, i) => hash('sha1', `${i}`, 'buffer'))
+  const entries = Array.from({ length: 34_000 }, (_, i) => hash('sha1', `${i}`, 'buffer'))
+  // Those with the first digit 0 need two pages.
+  for (const entry of entries.slice(1000)) entry[0]! &= 0x0f
   const { revision } = await root.changeAccess({
     list: AccessList.DENY,
     operation: AccessOperation.ADD,
@@ -21,10 +23,10 @@ test('a long list is printed in parts, and in order', async (t) => {
     const write = (text: string) => void parts.push(text)
     const io = { environment: { SKEP_TOKEN: ROOT_TOKEN }, writeStdout: write, writeStderr: write }
     await ctlCommand(['access', ...args, 'list', `--control-port=${port}`], io)
-    assert.ok(parts.every(({ length }) => length < 200_000))
+    assert.ok(!parts.some((part) => part.includes(infoHashes[0]!) && part.includes(infoHashes.at(-1)!)))
     return parts.join('')
   }
-  const title = `# deny list active, 33,000 entries, revision ${revision}`
+  const title = `# deny list active, 34,000 entries, revision ${revision}`
   assert.equal(await list('deny'), [title, ...infoHashes, ''].join('\n'))
   assert.deepEqual(JSON.parse(await list('deny', '--json')), {
     list: 'deny',
