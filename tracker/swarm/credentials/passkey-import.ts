@@ -7,11 +7,10 @@
 // existing passkeys are applied from there on, in steps, and their number is limited. Each waits in a record
 // of the kind `staged update`, which has the passkey's name and new rules, and its new hash or zeros.
 
-import { RECORDS_PER_STEP } from '@skep/wire/steps.ts'
 import { CONTROL } from '../records/control.ts'
 import { CREDENTIAL, type CredentialRecord } from '../records/credential.ts'
 import { areWordsEqual, clearRecord, copyRecord, copyWords } from '../records/record.ts'
-import { STEPWISE_IMPORT_VERSION } from '../table/cluster-version.ts'
+import { RECORDS_PER_ENTRY, STEPWISE_IMPORT_VERSION } from '../table/cluster-version.ts'
 import type { Store } from '../table/store.ts'
 import type { ImportRowOptions, PasskeyImportChange } from './credential-entry.ts'
 import {
@@ -34,7 +33,7 @@ export const MAX_UPDATES_PER_IMPORT = 100_000
 /** An open import is discarded if it stages nothing for this many seconds of cluster time. */
 export const STALLED_IMPORT_TIMEOUT_SECONDS = 30
 /** An update writes two records. */
-const UPDATES_PER_STEP = RECORDS_PER_STEP / 2
+const UPDATES_PER_STEP = RECORDS_PER_ENTRY / 2
 
 export type PasskeyImportStatus = {
   /** ID of the open import, or 0 if there is none. */
@@ -270,7 +269,7 @@ export class PasskeyImporter {
   private discardNextSlots(): void {
     const { store, newRecord } = this
     const { control } = store
-    for (let n = 0; n < RECORDS_PER_STEP && control.slotsToDiscard > 0; n++) {
+    for (let n = 0; n < RECORDS_PER_ENTRY && control.slotsToDiscard > 0; n++) {
       const slot = --control.slotsToDiscard
       const record = store.credentials.peek(slot)
       if (!isStaged(store, record)) continue
