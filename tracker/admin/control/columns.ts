@@ -47,18 +47,22 @@ export function toImportColumns(
   }
 }
 
-/** Returns the rows, but at most one more than a call may have. Throws if the columns do not match. */
+/** Returns the rows, but at most one more than a call may have. Throws if the columns are malformed. */
 export function toImportRows(columns: ImportColumns): ImportRow[] {
   const { lineOffsets, maxPeers, canDownload, replace, reinstate } = columns
   const names = columns.names.split('\n', MAX_IMPORT_ROWS_PER_CALL + 1)
   const passkeys = columns.passkeys.split('\n', MAX_IMPORT_ROWS_PER_CALL + 1)
-  if (passkeys.length !== names.length)
-    throw new ConnectError('columns need a passkey for each name', Code.InvalidArgument)
+  const invalid = (problem: string) => new ConnectError(`invalid columns: ${problem}`, Code.InvalidArgument)
+  if (passkeys.length !== names.length) throw invalid('they need a passkey for each name')
+  const longest = Math.max(lineOffsets.length, maxPeers.length, canDownload.length)
+  if (Math.min(longest, MAX_IMPORT_ROWS_PER_CALL) > names.length)
+    throw invalid('a list has more items than names')
+  if (canDownload.some((rule) => Math.abs(rule) > 1)) throw invalid('can_download must be 1, 0 or -1')
   return names.map((name, i) => ({
     line: (itemOf(lineOffsets, i) ?? 1) + i,
     name,
     passkey: passkeys[i]!,
-    maxPeers: itemOf(maxPeers, i) >= 0 ? itemOf(maxPeers, i) : undefined,
+    maxPeers: itemOf(maxPeers, i) === -1 ? undefined : itemOf(maxPeers, i),
     canDownload: itemOf(canDownload, i) >= 0 ? itemOf(canDownload, i) > 0 : undefined,
     replace,
     reinstate,

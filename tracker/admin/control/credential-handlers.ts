@@ -44,15 +44,15 @@ export function credentialHandlers(cluster: () => CredentialManager, withTotals:
         throw new ConnectError('a request can have rows or columns, but not both', Code.InvalidArgument)
       const revokedNames: string[] = []
       let staged = 0
-      do {
-        const batch = columns.length === 0 ? rows : toImportRows(columns[staged]!)
+      for (const batch of columns.length === 0 ? [rows] : columns.map(toImportRows)) {
         const progress = await cluster().importPasskeys({ importId, rows: batch, isLast: false })
         // A refusal would make the client repeat the whole call.
         if (progress.kind === 'refused' && staged > 0) break
         assertChangeSucceeded(progress)
         importId = progress.importId
         revokedNames.push(...progress.revokedNames)
-      } while (++staged < columns.length)
+        staged++
+      }
       return { importId, revokedNames, stagedColumns: Math.min(staged, columns.length) }
     },
     async importPasskeys({ importId, rows }) {

@@ -66,7 +66,7 @@ test('imported passkeys are valid, are never stored or logged in plain text, and
 })
 
 test('the first rows of a long file keep their lines and rules, and are confirmed like the last', async (t) => {
-  const { root, run, importLines } = await setUp(t)
+  const { run, importLines } = await setUp(t)
   const rows = csvRows(18_001).map((row, i) => `${row},${['3,', ',0', '0,1'][i] ?? ','}`)
   const { text } = await importLines([...rows.slice(0, 5), '', rows[0], ...rows.slice(5)])
   assert.match(text, /line 7: the name user0 is also on an earlier line/)
@@ -77,8 +77,22 @@ test('the first rows of a long file keep their lines and rules, and are confirme
     [0, 1, 2, 1999].map((i) => `${listed[i].name} ${listed[i].maxPeers} ${listed[i].canDownload}`),
     ['user0 3 true', 'user1 null false', 'user2 null true', 'user1999 null true'],
   )
-  const columns = [{ names: 'ada\nbob', passkeys: passkeyOf(9000) }]
-  await assert.rejects(root.stagePasskeys({ columns }), /a passkey for each name/)
+})
+
+test('a call with malformed columns stages nothing, and does not block the next import', async (t) => {
+  const { root, importLines } = await setUp(t)
+  const [ada, bob] = ['ada', 'bob'].map((names, i) => ({ names, passkeys: passkeyOf(i) }))
+  for (const [fault, error] of [
+    [{ names: 'bob\neve' }, /a passkey for each name/],
+    [{ lineOffsets: [1, 1] }, /more items than names/],
+    [{ maxPeers: [1, 2] }, /more items than names/],
+    [{ canDownload: [1, 0] }, /more items than names/],
+    [{ maxPeers: [-2] }, /peer limit/],
+    [{ canDownload: [2] }, /can_download must be/],
+    [{ canDownload: [-2] }, /can_download must be/],
+  ] as const)
+    await assert.rejects(root.stagePasskeys({ columns: [ada!, { ...bob, ...fault } as never] }), error)
+  assert.match((await importLines(csvRows(2))).text, /^imported 2 passkeys\n/)
 })
 
 test('an import continues if the leader refuses a batch in the middle of a call', async (t) => {

@@ -6423,7 +6423,7 @@ export declare type PasskeyColumns = Message<"skep.cluster.v1.PasskeyColumns"> &
   passkeys: string;
 
   /**
-   * A row's line, minus its position in the request from 0.
+   * A row's line, minus its position in these columns, from 0.
    *
    * @generated from field: repeated uint32 line_offsets = 3;
    */
@@ -6474,7 +6474,7 @@ export declare type PasskeyColumnsJson = {
   passkeys?: string;
 
   /**
-   * A row's line, minus its position in the request from 0.
+   * A row's line, minus its position in these columns, from 0.
    *
    * @generated from field: repeated uint32 line_offsets = 3;
    */
