@@ -166,7 +166,7 @@ export function reportOutcome(action: Promise<unknown>, text: string, undo?: () 
   )
 }
 
-export type ListedSwarms = WithZeroValues<ListSwarmsResponseJson>
+export type ListedSwarms = WithZeroValues<Omit<ListSwarmsResponseJson, 'columns'>>
 
 export function listSwarms(request: object): Promise<ListedSwarms> {
   return postJson(LIST_SWARMS_PATH, request, '', LIST_TIMEOUT_MS)
