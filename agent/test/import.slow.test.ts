@@ -96,13 +96,23 @@ test('an unmodified file is not hashed', async (t) => {
 for (const [what, bytes, deleted] of [
   ['intact', DATA, 1],
   ['edited', HALF_WRITTEN, 0],
-] as const)
+] as const) {
+  for (const paused of [true, false])
+    test(`remove --data ${deleted ? 'deletes' : 'keeps'} a file with old times that is ${what}, ${paused ? 'paused' : 'seeding'}`, async (t) => {
+      const { client, folder, importTorrent, removeData } = await setUp(t)
+      writeFileSync(join(folder, 'a'), bytes)
+      const { infoHash, bytesToHash } = await importTorrent({ paused })
+      if (!paused) await waitForTorrent(client, isSeeding)
+      assert.deepEqual([bytesToHash, (await removeData(infoHash)).deleted], [0, deleted])
+    })
+
   test(`remove --data ${deleted ? 'deletes' : 'keeps'} a newer file that is ${what}, even before the first start`, async (t) => {
     const { folder, importTorrent, removeData } = await setUp(t)
     writeFileSync(join(folder, 'a'), bytes)
     const { infoHash, bytesToHash } = await importTorrent({ trustedUntil: 1, paused: true })
     assert.deepEqual([bytesToHash, (await removeData(infoHash)).deleted], [DATA.length, deleted])
   })
+}
 
 for (const [clue, history, modifiedAt] of [
   ['it has downloaded nothing', { downloadedBytes: 0 }],

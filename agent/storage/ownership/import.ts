@@ -4,7 +4,7 @@
 import { join } from 'node:path'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
 import { clearBit, hasBit } from '../../torrent/state/bitfield.ts'
-import { errnoError, type FileState, statRegularFiles } from '../fs/file-state.ts'
+import { errnoError, type FileStatSnapshot, statRegularFiles } from '../fs/file-state.ts'
 import { FileLayout } from '../fs/layout.ts'
 import { type FileRecord, isWritableRole, OwnershipLedger } from '../guard/ledger.ts'
 import { type LedgerRegistry, parentDirectoriesOf } from '../guard/registry.ts'
@@ -20,6 +20,8 @@ export type OtherClientFiles = OtherClientHistory & {
   /** The pieces that the client has, high bit first. */
   readonly have: Uint8Array
   readonly isFileWanted: (file: number) => boolean
+  /** True if this agent has hashed the files. Otherwise their times may hide an edit. */
+  readonly isHashed?: boolean
 }
 
 export type ImportedFiles = {
@@ -57,7 +59,7 @@ export async function inspectImportedFiles(
   const otherUsers = await registry.otherTorrentsUsingFiles(ledger, new Map(incomplete))
   const have = Uint8Array.from(saved.have)
   const torrentHasPieces = have.some(Boolean)
-  const fileStats: (FileState | null)[] = ledger.files.map(() => null)
+  const fileStats: (FileStatSnapshot | null)[] = ledger.files.map(() => null)
   const missingPaths: string[] = []
   let bytesToHash = 0
   for (const [file, { lengthBytes, padding }] of contents.files.entries()) {
@@ -87,7 +89,9 @@ export async function inspectImportedFiles(
     // The client may have left half-written pieces, like an agent that crashed.
     if (isWritableRole(role))
       ledger.updateFileRecord(file, { inherited: true, ...(!facts.isComplete && { dirty: true }) })
-    if (isTrusted) fileStats[file] = currentStat
+    // Like a copy, a doubted file is seeded at once, and hashed before it is sent or deleted (io/doubt.ts).
+    const isDoubted = facts.isComplete && !saved.isHashed
+    if (isTrusted) fileStats[file] = isDoubted ? currentStat.withoutInode() : currentStat
     else bytesToHash += Number(currentStat.sizeBytes)
   }
   return {
