@@ -6,6 +6,7 @@ import { exitCodesText, OK, USAGE } from '@skep/runtime/exit-codes.ts'
 import { flushOutput, ignoreOutputErrors } from '@skep/runtime/process-setup.ts'
 import { catchSignals } from '@skep/runtime/signals.ts'
 import { skepVersion } from '@skep/runtime/version.ts'
+import { useLightHeaders } from './light-headers.ts'
 
 type Run = (args: string[]) => Promise<number>
 
@@ -178,7 +179,7 @@ export async function main(): Promise<never> {
   // `skep agent <subcommand>` is a client of a running agent, not a server.
   const serves = SERVERS.includes(first) && (first !== 'agent' || second.startsWith('-'))
   if (serves) ignoreOutputErrors()
-  if (first === 'ctl' || first === 'swarms') await import('./light-headers.ts')
+  if (first === 'ctl' || first === 'swarms') await useLightHeaders()
   // SIGHUP makes `skep tracker` reload its files. The other commands end when their terminal closes.
   if (serves && ['start', 'tracker', 'agent'].includes(first)) catchSignals(first === 'tracker')
   const code = await run(args).catch((error) => reportError(error, commandNameFor(args, error)))

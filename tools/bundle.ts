@@ -10,7 +10,7 @@ import { closeSync, fsyncSync, openSync, statSync } from 'node:fs'
 import { dirname, isAbsolute, join, relative, sep } from 'node:path'
 import { fileStamp } from '@skep/runtime/startup/bundle-cache.ts'
 import { type OutputOptions, type Plugin, rolldown } from 'rolldown'
-import { directBuiltins, lazyRequires } from './quick-start/builtins.ts'
+import { directBuiltins, lazyRequires, lightHeaders } from './quick-start/builtins.ts'
 import { fewChunks } from './quick-start/chunks.ts'
 import { decodedDescriptors, inlinedIdempotencyLevel } from './quick-start/descriptors.ts'
 
@@ -57,7 +57,14 @@ function urlExpression(output: string, path: string): string {
 
 /** Returns the plugins that every bundle of the checkout at `root` needs, for a bundle in `output`. */
 export function bundlePlugins(root: string, output: string): Plugin[] {
-  return [sourceLocations(output), decodedDescriptors, inlinedIdempotencyLevel, lazyRequires, fewChunks(root)]
+  return [
+    sourceLocations(output),
+    decodedDescriptors,
+    inlinedIdempotencyLevel,
+    lazyRequires,
+    lightHeaders(root),
+    fewChunks(root),
+  ]
 }
 
 /** Returns the plugin that bundles worker scripts and rewrites `import.meta`. */

@@ -2,6 +2,7 @@
 // the source maps remain correct. A pattern that no longer matches only makes a command slower, which
 // cli/small-commands.slow.test.ts notices.
 
+import { join } from 'node:path'
 import type { Plugin } from 'rolldown'
 
 const IMPORT_PATTERN = /^import (?:([\w$]+), )?(\{.*\}|(?:\* as )?[\w$]+) from "node:([\w/]+)";$/gm
@@ -34,6 +35,27 @@ export const lazyRequires: Plugin = {
       map: null,
     }),
   },
+}
+
+/** Makes Connect get its `Headers` from cli/light-headers.ts in the checkout at `root`. */
+export function lightHeaders(root: string): Plugin {
+  const path = JSON.stringify(join(root, 'cli/light-headers.ts'))
+  return {
+    name: 'light-headers',
+    transform: {
+      filter: {
+        id: /node_modules.(@connectrpc|headers-polyfill)/,
+        code: ['new Headers(', 'globalThis.Headers'],
+      },
+      handler: (code, id) => ({
+        // Even the polyfill's test for the global class would load it.
+        code: id.includes('headers-polyfill')
+          ? code.replaceAll('typeof globalThis.Headers', '"undefined"')
+          : `import { createHeaders } from ${path}; ${code.replaceAll('new Headers(', 'createHeaders(')}`,
+        map: null,
+      }),
+    },
+  }
 }
 
 /** Declares a placeholder that loads the module `id` when a member is read. It supports only reading. */
