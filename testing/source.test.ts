@@ -5,7 +5,7 @@ import assert from 'node:assert/strict'
 import { existsSync, readFileSync } from 'node:fs'
 import { dirname, join } from 'node:path/posix'
 import { test } from 'node:test'
-import { importsOf, projectFiles, ROOT } from './project-files.ts'
+import { importsOf, projectFiles, ROOT, transitiveImportsOf } from './project-files.ts'
 
 const PURE_MODULE_PATTERN =
   /^(lib\/wire|tracker\/(swarm|announce\/ratelimit)|agent\/(torrent|network\/utp|session\/plan)|operator\/(api|plan|resources)|pwa\/model)\//
@@ -112,10 +112,28 @@ for (const [rule, isForbidden] of Object.entries(FORBIDDEN_IMPORT_RULES))
     assert.deepEqual(importEdges.filter(isForbidden), [])
   })
 
+/** The release's jobs run these scripts without `npm ci`. */
+const filesWithoutPackages = [
+  'tools/release/version.ts',
+  'tools/release/publish/main.ts',
+  'testing/e2e/release/smoke-all.ts',
+].flatMap((script) =>
+  [...transitiveImportsOf(script, ['static', 'dynamic'])].filter((path) => path.endsWith('.ts')),
+)
+
+test('the scripts that run without npm ci import no package', () => {
+  const packageImports = filesWithoutPackages.flatMap((path) =>
+    importsOf(path)
+      .filter(({ isRelative, kind, target }) => !isRelative && kind !== 'type' && !target.startsWith('node:'))
+      .map(({ target }) => `${path} imports ${target}`),
+  )
+  assert.deepEqual(packageImports, [])
+})
+
 test('other folders import lib/ by package name', () => {
   // skep.ts starts the bundle cache, before any package is resolved.
   const relativeImports = sourceFiles
-    .filter(({ path }) => path !== 'skep.ts')
+    .filter(({ path }) => path !== 'skep.ts' && !filesWithoutPackages.includes(path))
     .flatMap(({ path }) =>
       importsOf(path)
         .filter(({ target }) => target.startsWith('lib/') && workspaceOf(target) !== workspaceOf(path))

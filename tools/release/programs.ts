@@ -1,8 +1,8 @@
 // Runs the programs that build and publish a release.
 
 import { spawnSync } from 'node:child_process'
-import { installCondaProgram } from '@skep/testing/tools/conda.ts'
-import { KUBE_PACKAGES } from '@skep/testing/tools/kube.ts'
+import { installCondaProgram } from '../../lib/testing/tools/conda.ts'
+import { KUBE_PACKAGES } from '../../lib/testing/tools/kube.ts'
 
 /** The conda-forge package of each program whose version is pinned. */
 export const PINNED_PROGRAMS: Readonly<Record<string, string>> = {

@@ -47,7 +47,11 @@ const ENCRYPTION_DISABLED = 2
 export const CONTROL_PORT_OFFSET = 10_000
 const TORRENTS_PER_REQUEST = 100
 
-export function skepClient({ name, tree }: { readonly name: string } & SkepOptions): BenchClient {
+export function skepClient({
+  name,
+  tree,
+  dht = 'off',
+}: { readonly name: string; readonly dht?: string } & SkepOptions): BenchClient {
   return {
     name,
     buildCommandLine({ address, port, stateDir, contentDir, usesQbittorrentApi }) {
@@ -57,7 +61,7 @@ export function skepClient({ name, tree }: { readonly name: string } & SkepOptio
         'listen-port': port,
         'control-host': address,
         'control-port': port + CONTROL_PORT_OFFSET,
-        dht: 'off',
+        dht,
         lsd: 'off',
         ...(usesQbittorrentApi && { 'qbittorrent-api': 'on' }),
       })

@@ -8,7 +8,12 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { agentMetrics } from '@skep/agent/harness/agent.ts'
 import { AgentClient } from '@skep/agent/harness/agent-client.ts'
-import { type BenchClient, type ClientSetup, CONTROL_PORT_OFFSET } from '@skep/load/bench/agent/clients.ts'
+import {
+  type BenchClient,
+  type ClientSetup,
+  CONTROL_PORT_OFFSET,
+  skepClient,
+} from '@skep/load/bench/agent/clients.ts'
 import type { Content } from '@skep/load/bench/agent/content.ts'
 import {
   measureTransfer,
@@ -85,10 +90,7 @@ export async function trialWithHonestPeer(
     behavior === undefined
       ? { description: 'no hostile peers' }
       : BEHAVIORS[behavior]!(HONEST_BYTES_PER_SECOND)
-  const client =
-    dht === true
-      ? { ...ours, buildCommandLine: (p: ClientSetup) => [...ours.buildCommandLine(p), '--dht', 'on'] }
-      : ours
+  const client = dht === true ? skepClient({ name: ours.name, dht: 'on' }) : ours
   const link = magnetLink({ infoHashV1: whole.infoHash, infoHashV2: null, trackers: [context.tracker.url] })
   const content = magnet === true ? { ...whole, magnetLink: link } : whole
   const simulatedPeers = [
