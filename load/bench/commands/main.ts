@@ -5,6 +5,7 @@
 import '@skep/runtime/startup/compile-cache.ts'
 import { rmSync } from 'node:fs'
 import { Flag, integerArgumentParser } from '@skep/runtime/command.ts'
+import { findChromium } from '@skep/testing/harness/chromium.ts'
 import { installPlaywright, openBrowser } from '@skep/testing/harness/playwright.ts'
 import { nameListParser, seedOption } from '@skep/testing/harness/suite.ts'
 import { type Bench, type Checkout, type Options, runBenchmarks } from '../runner.ts'
@@ -89,7 +90,7 @@ await runBenchmarks('commands', {
       name: 'all',
       description: 'Every feature, by the worst gap',
       rounds: 1,
-      prepare: installPlaywright,
+      prepare: async () => [findChromium(), await installPlaywright()],
       run,
     },
   ],
