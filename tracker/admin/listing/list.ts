@@ -10,14 +10,12 @@ import {
   type ListSwarmsResponseSchema,
   type Publication,
   PublicationSchema,
-  SwarmColumnsSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import { torrentMetadataToProto } from '../../frontend/rpc/message-codec.ts'
 import { v1InfoHashOf } from '../../swarm/accounting/hybrid-pairs.ts'
 import type { SwarmRowReader } from '../../swarm/queries/row.ts'
-import { copyWords } from '../../swarm/records/record.ts'
-import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { ColumnWriter } from './columns.ts'
 import type { ListQuery } from './order.ts'
 import { InvalidPageTokenError, type Paginator } from './pages.ts'
 
@@ -60,17 +58,11 @@ export function listSwarms(
       const page = readPage(pageSize || DEFAULT_PAGE_SIZE, (row) => listedSwarmOf(row, store))
       return { swarms: [...page.rows], nextPageToken: page.nextPageToken, totalCount: page.totalRows }
     }
-    const columns = create(SwarmColumnsSchema)
-    const infoHashes = new Int32Array(columnPageSize * INFO_HASH_WORDS)
-    const { rows, nextPageToken, totalRows } = readPage(columnPageSize, (row) => {
-      const position = columns.seeders.push(row.seeders) - 1
-      columns.leechers.push(row.leechers)
-      columns.completed.push(row.completed)
-      copyWords(row.infoHash, 0, infoHashes, position * INFO_HASH_WORDS, INFO_HASH_WORDS)
-      if (row.isPublished) columns.publications[position] = publicationOf(row, store)
-    })
-    columns.infoHashes = new Uint8Array(infoHashes.buffer, 0, rows.length * 4 * INFO_HASH_WORDS)
-    return { columns, nextPageToken, totalCount: totalRows }
+    const writer = new ColumnWriter(columnPageSize)
+    const page = readPage(columnPageSize, (row) =>
+      writer.add(row.infoHashBytes, row, publicationOf(row, store)),
+    )
+    return { columns: writer.finish(), nextPageToken: page.nextPageToken, totalCount: page.totalRows }
   } catch (error) {
     throw error instanceof InvalidPageTokenError ? invalidPageTokenError() : error
   }
@@ -87,11 +79,13 @@ export function listedSwarmOf(row: SwarmRowReader, store: Store): ListedSwarm {
     leechers: row.leechers,
     completed: row.completed,
   }
-  if (row.isPublished) swarm.publication = publicationOf(row, store)
+  const publication = publicationOf(row, store)
+  if (publication !== undefined) swarm.publication = publication
   if (v1Hash !== null) swarm.hybridInfoHashV1 = new Uint8Array(v1Hash.buffer)
   return swarm
 }
 
-function publicationOf(row: SwarmRowReader, store: Store): Publication {
+export function publicationOf(row: SwarmRowReader, store: Store): Publication | undefined {
+  if (!row.isPublished) return undefined
   return create(PublicationSchema, torrentMetadataToProto(row.publication.decode(), store.timeMs))
 }

@@ -3,10 +3,15 @@
 // shard caches its order for the following pages, so that no swarm is skipped when the ranking changes.
 
 import { randomBytes } from 'node:crypto'
-import { toJson } from '@bufbuild/protobuf'
+import { type MessageInitShape, toJson } from '@bufbuild/protobuf'
 import { Code, ConnectError } from '@connectrpc/connect'
 import { count, type Message, text } from '@skep/wire/json.ts'
-import { ListedSwarmSchema, type ListSwarmsRequest } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
+import {
+  ListedSwarmSchema,
+  type ListSwarmsRequest,
+  type ListSwarmsResponseSchema,
+  SwarmColumnsSchema,
+} from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
 import * as v from 'valibot'
 import { callAllShards, servedSlotsOf } from '../../shard/forward/fan-out.ts'
 import type { ShardChannels } from '../../shard/transport/channels.ts'
@@ -16,8 +21,15 @@ import { TORRENT } from '../../swarm/records/torrent.ts'
 import type { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { slotList } from '../../swarm/slots/ring/schemas.ts'
 import type { Store } from '../../swarm/table/store.ts'
+import { ColumnWriter } from './columns.ts'
 import { SwarmFilter } from './filter.ts'
-import { DEFAULT_PAGE_SIZE, invalidPageTokenError, listedSwarmOf, listQueryOf } from './list.ts'
+import {
+  DEFAULT_PAGE_SIZE,
+  invalidPageTokenError,
+  listedSwarmOf,
+  listQueryOf,
+  publicationOf,
+} from './list.ts'
 import { LIST_SERVICE } from './messages.ts'
 import { forEachMatch, type ListQuery, listQuerySchema, sortKeyOf } from './order.ts'
 import { cacheList, queryHashOf, truncateSortKey } from './pages.ts'
@@ -25,15 +37,31 @@ import { cacheList, queryHashOf, truncateSortKey } from './pages.ts'
 /** Maximum number of rows of all cached orders. A row takes about 60 bytes. */
 const MAX_CACHED_ROWS = 2_000_000
 
+const sortKeySchema = v.union([v.number(), text])
 /** The sort key, the shard and the torrent number of a row. */
-const positionSchema = v.tuple([v.union([v.number(), text]), count, count])
+const positionSchema = v.tuple([sortKeySchema, count, count])
 type Position = Message<typeof positionSchema>
 const PART_SERVICE = {
   name: LIST_SERVICE,
-  request: v.object({ query: listQuerySchema, listId: text, after: v.nullable(positionSchema), size: count }),
+  request: v.object({
+    query: listQuerySchema,
+    listId: text,
+    after: v.nullable(positionSchema),
+    size: count,
+    /** Asks for this many swarms as `columns`, instead of `rows`. */
+    columnSize: v.optional(count),
+  }),
   response: v.object({
     slots: slotList,
     rows: v.array(v.object({ position: positionSchema, swarm: protobufJson(ListedSwarmSchema) })),
+    columns: v.optional(
+      v.object({
+        shard: count,
+        keys: v.array(sortKeySchema),
+        numbers: v.array(v.number()),
+        swarms: protobufJson(SwarmColumnsSchema),
+      }),
+    ),
     totalCount: count,
   }),
 }
@@ -60,56 +88,107 @@ export class ShardedList {
   }
 
   /** Returns the requested page. Throws `ConnectError` for an invalid page token or an unavailable shard. */
-  async listSwarms(request: ListSwarmsRequest) {
+  async listSwarms(request: ListSwarmsRequest): Promise<MessageInitShape<typeof ListSwarmsResponseSchema>> {
     const query = listQueryOf(request)
-    const size = request.pageSize || DEFAULT_PAGE_SIZE
+    const { columnPageSize } = request
+    const pageSize = request.pageSize || DEFAULT_PAGE_SIZE
     const { listId, after } = parsePageToken(request.pageToken, query)
     // One additional row shows whether there is another page.
-    const partRequest: PartRequest = { query, listId, after, size: size + 1 }
-    const parts = await callAllShards(this.routes, this.channels, PART_SERVICE, partRequest).catch(
-      ({ message }: Error) => {
-        throw new ConnectError(`cannot list all swarms: ${message}`, Code.Unavailable)
-      },
-    )
+    const sizes = { size: pageSize + 1, ...(columnPageSize > 0 && { columnSize: columnPageSize + 1 }) }
+    const parts = await callAllShards(this.routes, this.channels, PART_SERVICE, {
+      query,
+      listId,
+      after,
+      ...sizes,
+    }).catch(({ message }: Error) => {
+      throw new ConnectError(`cannot list all swarms: ${message}`, Code.Unavailable)
+    })
     const compare = comparatorOf(query)
-    const rows = parts.flatMap((part) => part.rows).sort((a, b) => compare(a.position, b.position))
-    const token =
-      rows.length > size ? [queryHashOf(query), listId, ...rows[size - 1]!.position.toReversed()] : []
-    return {
-      swarms: rows.slice(0, size).map(({ swarm }) => swarm),
-      nextPageToken: Buffer.from(token.join(' ')).toString('base64url'),
-      totalCount: parts.reduce((sum, part) => sum + part.totalCount, 0),
+    const merge = <Row extends { position: Position }>(rows: Row[], size: number) => {
+      rows.sort((a, b) => compare(a.position, b.position))
+      const token =
+        rows.length > size ? [queryHashOf(query), listId, ...rows[size - 1]!.position.toReversed()] : []
+      return {
+        rows: rows.slice(0, size),
+        nextPageToken: Buffer.from(token.join(' ')).toString('base64url'),
+        totalCount: parts.reduce((sum, part) => sum + part.totalCount, 0),
+      }
     }
+    if (columnPageSize === 0) {
+      const { rows, ...page } = merge(
+        parts.flatMap((part) => part.rows),
+        pageSize,
+      )
+      return { swarms: rows.map(({ swarm }) => swarm), ...page }
+    }
+    // During an upgrade, a shard may not have columns yet.
+    if (parts.some((part) => part.columns === undefined))
+      return await this.listSwarms({ ...request, columnPageSize: 0 })
+    const candidates = parts.flatMap(({ columns }) => {
+      const { shard, keys, numbers, swarms } = columns!
+      return keys.map((key, i) => ({ position: [key, shard, numbers[i]!] as Position, swarms, i }))
+    })
+    const { rows, ...page } = merge(candidates, columnPageSize)
+    const writer = new ColumnWriter(rows.length)
+    for (const { swarms, i } of rows) writer.copy(swarms, i)
+    return { columns: writer.finish(), ...page }
   }
 
-  private readPart({ query, listId, after, size }: PartRequest) {
+  private readPart({
+    query,
+    listId,
+    after,
+    size,
+    columnSize,
+  }: PartRequest): Message<typeof PART_SERVICE.response> {
     const { store, routes } = this
     const slots = servedSlotsOf(routes)
     const cached = this.listsById.get(listId)
     const list =
       cached?.slots === slots.join() ? cached : { slots: slots.join(), positions: this.sortSwarms(query) }
     const { positions } = list
+    cacheList(this.listsById, listId, list, ({ positions }) => positions.length, MAX_CACHED_ROWS)
+    const rows: { position: Position; swarm: unknown }[] = []
+    const [keys, numbers, writer] = [[] as Position[0][], [] as number[], new ColumnWriter(columnSize ?? 0)]
+    this.forEachRowAfter(positions, query, after, columnSize ?? size, (row, position) => {
+      if (columnSize === undefined)
+        rows.push({ position, swarm: toJson(ListedSwarmSchema, listedSwarmOf(row, store)) })
+      else {
+        keys.push(position[0])
+        numbers.push(position[2])
+        writer.add(row.infoHashBytes, row, publicationOf(row, store))
+      }
+    })
+    const part = { slots: slots.filter((slot) => routes.serves(slot)), rows, totalCount: positions.length }
+    if (columnSize === undefined) return part
+    const swarms = toJson(SwarmColumnsSchema, writer.finish())
+    return { ...part, columns: { shard: routes.localShard, keys, numbers, swarms } }
+  }
+
+  /** Calls `visit` for up to `size` of the sorted swarms. `row` is reused between calls. */
+  private forEachRowAfter(
+    positions: readonly Position[],
+    query: ListQuery,
+    after: Position | null,
+    size: number,
+    visit: (row: SwarmRowReader, position: Position) => void,
+  ): void {
     const compare = comparatorOf(query)
-    const row = new SwarmRowReader(store)
-    const filter = new SwarmFilter(query.filter, routes)
-    const rows = []
+    const row = new SwarmRowReader(this.store)
+    const filter = new SwarmFilter(query.filter, this.routes)
     let first = 0
     for (let end = after === null ? 0 : positions.length; first < end;) {
       const middle = (first + end) >>> 1
       if (compare(positions[middle]!, after!) <= 0) first = middle + 1
       else end = middle
     }
-    for (let i = first; i < positions.length && rows.length < size; i++) {
+    for (let i = first, left = size; i < positions.length && left > 0; i++) {
       const position = positions[i]!
       // The torrent may have been removed, and its number reused.
       if (!row.tryReadTorrent(position[2] * TORRENT.wordCount) || !filter.matches(row)) continue
-      rows.push({
-        position,
-        swarm: toJson(ListedSwarmSchema, listedSwarmOf(row, store)),
-      })
+      visit(row, position)
+      left--
     }
-    cacheList(this.listsById, listId, list, ({ positions }) => positions.length, MAX_CACHED_ROWS)
-    return { slots: slots.filter((slot) => routes.serves(slot)), rows, totalCount: positions.length }
   }
 
   private sortSwarms(query: ListQuery): Position[] {

@@ -119,8 +119,22 @@ export async function checkListings(cluster: ShardedCluster): Promise<void> {
     let pageToken = ''
     do {
       const request = { filter: 'listed', order: Order.ORDER_NAME, reverse, pageSize: 3, pageToken }
-      const page = await (listed.length % 2 === 0 ? first : last).listSwarms(request)
+      const client = listed.length % 2 === 0 ? first : last
+      const page = await client.listSwarms(request)
       assert.equal(page.totalCount, names.length)
+      const { columns } = await client.listSwarms({ ...request, columnPageSize: 3 })
+      assert.deepEqual(
+        [
+          columns?.infoHashes.toHex(),
+          columns?.seeders,
+          Object.values(columns!.publications).map(({ name }) => name),
+        ],
+        [
+          page.swarms.map(({ infoHash }) => infoHash.toHex()).join(''),
+          page.swarms.map(({ seeders }) => seeders),
+          page.swarms.map(({ publication }) => publication!.name),
+        ],
+      )
       listed.push(...page.swarms.map(({ publication }) => publication!.name))
       pageToken = page.nextPageToken
     } while (pageToken !== '')

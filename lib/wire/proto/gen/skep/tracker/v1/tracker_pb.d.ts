@@ -850,7 +850,7 @@ export declare type ListSwarmsRequest = Message<"skep.tracker.v1.ListSwarmsReque
 
   /**
    * If it is not 0, the tracker may respond with `columns` of up to this many swarms, which is several times as
-   * fast. Otherwise, as with shards, it responds with `swarms` as usual.
+   * fast. Otherwise it responds with `swarms` as usual.
    *
    * @generated from field: uint32 column_page_size = 6;
    */
@@ -896,7 +896,7 @@ export declare type ListSwarmsRequestJson = {
 
   /**
    * If it is not 0, the tracker may respond with `columns` of up to this many swarms, which is several times as
-   * fast. Otherwise, as with shards, it responds with `swarms` as usual.
+   * fast. Otherwise it responds with `swarms` as usual.
    *
    * @generated from field: uint32 column_page_size = 6;
    */
