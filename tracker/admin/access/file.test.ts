@@ -28,12 +28,19 @@ async function createWatcherFixture(
   before?.(folder)
   const commits: string[] = []
   const lines: string[] = []
+  const parsedLines: string[] = []
   let next = Promise.withResolvers<string>()
   let failuresLeft = 0
   const options = {
     path: path(folder),
     flagName: '--deny-list',
-    entryType: INFO_HASH_ENTRY_TYPE,
+    entryType: {
+      ...INFO_HASH_ENTRY_TYPE,
+      parseToHex: (line: string) => {
+        parsedLines.push(line)
+        return INFO_HASH_ENTRY_TYPE.parseToHex(line)
+      },
+    },
     digestPath: join(folder, 'memory'),
     clusterId: 'cluster-1',
     activeEntryCount: () => (commits.at(-1) ?? '').length / 40,
@@ -57,6 +64,7 @@ async function createWatcherFixture(
     folder,
     commits,
     lines,
+    parsedLines,
     next: () => next.promise,
     failNextCommit: () => {
       failuresLeft = 1
@@ -213,6 +221,20 @@ describe('a watched list', { concurrency: true }, () => {
     assert.deepEqual(w.commits, [HASH_A, HASH_B])
     await w.start('cluster-2')
     assert.deepEqual(w.commits, [HASH_A, HASH_B, HASH_B])
+  })
+
+  test('parses a file once, however often it is checked or its commit is retried', async (t) => {
+    const w = await createWatcherFixture(t, denyListPath, (folder) =>
+      writeFileSync(denyListPath(folder), HASH_A),
+    )
+    w.failNextCommit()
+    const file = await w.start()
+    for (let i = 0; i < 2; i++) await file.checkNow()
+    assert.deepEqual([w.commits, w.parsedLines], [[HASH_A], [HASH_A]])
+    writeFileSync(denyListPath(w.folder), 'invalid')
+    for (let i = 0; i < 2; i++) await file.checkNow()
+    assert.deepEqual(w.parsedLines, [HASH_A, 'invalid'])
+    assert.match(file.loadError(), /line 1/)
   })
 
   test('retries a failed commit at the next check', async (t) => {

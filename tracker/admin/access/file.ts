@@ -59,6 +59,9 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
   const file = new SettledFile(path, MAX_LIST_FILE_BYTES)
   let committed = await readCommittedDigest(options)
   let lastError = ''
+  /** The stamp of the file when it was last parsed. A long list takes seconds, so that happens only once. */
+  let parsedStamp = ''
+  let uncommitted: AccessListEntries | null = null
 
   const folders = watchFileDirectories(path, () => void checkNow())
   const stopping = new AbortController()
@@ -72,21 +75,31 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
 
   const watchTarget = async (): Promise<void> =>
     folders.watchSymlinkTarget(await file.targetDirectory(stopping.signal))
-  const checkOnce = async (): Promise<void> => {
-    const found = await file.readWhenSettled(stopping.signal)
-    if (found.kind === 'stopped' || found.kind === 'unchanged') return
+  const readChanges = async (): Promise<void> => {
+    const found = await file.readWhenSettled(stopping.signal, parsedStamp)
+    if (found.kind === 'unchanged') return
+    parsedStamp = ''
+    uncommitted = null
+    if (found.kind === 'stopped') return
     if (found.kind === 'error') {
       if (!found.isTransient) await watchTarget()
       return reportError(found.error)
     }
     await watchTarget()
     const read = await parseListFile(found.text, options.activeEntryCount(), options.entryType)
-    if (!read.ok) return reportError(read.errors.join('; '))
-    reportError('')
-    const { entries } = read
-    if (entries.sha256Hex === committed) return
+    // Whether an empty file is valid depends on the active list.
+    if (!lacksContent(found.text)) parsedStamp = found.stamp
+    reportError(read.ok ? '' : read.errors.join('; '))
+    if (read.ok && read.entries.sha256Hex !== committed) uncommitted = read.entries
+  }
+  const checkOnce = async (): Promise<void> => {
+    await readChanges()
+    const entries = uncommitted
+    if (entries === null) return
     await options.commitList(entries)
+    uncommitted = null
     committed = entries.sha256Hex
+    reportError('')
     await saveCommittedDigest(options, committed)
     log.info({ file: path, entries: entries.entryCount }, `${options.flagName}: list applied`)
   }

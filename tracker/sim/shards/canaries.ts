@@ -187,7 +187,7 @@ export const CANARIES: Readonly<Record<string, Canary>> = {
   ),
   'feed-hides-a-loss': replace(TransferFeed.prototype, 'recordLoss', () => () => {}),
   'moved-sessions-need-no-resync': replace(PresenceFeed.prototype, 'requestResync', () => () => {}),
-  'runs-stay-behind': replace(RunLedger.prototype, 'exportRuns', () => () => null),
+  'runs-stay-behind': replace(RunLedger.prototype, 'exportRuns', () => () => {}),
   'sessions-are-not-purged': replace(Sessions.prototype, 'deleteSessions', () => () => {}),
   'hybrids-are-not-copied': replace(HashTable.prototype, 'overwrite', () => () => {}),
   'chains-are-not-split': keepChainsInGrowth,

@@ -15,7 +15,7 @@
 import { invariant } from '@skep/wire/invariant.ts'
 import { peekCredential, slotOfNumber } from '../credentials/credentials.ts'
 import { RUN, type StoredRun } from '../records/accounting.ts'
-import { clearRecord, copyRecord, wordsOf } from '../records/record.ts'
+import { clearRecord, copyRecord, type RecordView } from '../records/record.ts'
 import { ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import type { Store } from '../table/store.ts'
 import type { Announce } from './announce.ts'
@@ -185,20 +185,20 @@ export class RunLedger {
   }
 
   /**
-   * Returns the words of all runs that have the key of the one with this index, oldest first. Returns
-   * null unless that run is the oldest of them and is selected.
+   * Passes all runs that have the key of the one with this index to `write`, oldest first. Does nothing
+   * unless that run is the oldest of them and is selected.
    */
-  exportRuns(index: number, isSelected: InfoHashFilter): number[] | null {
+  exportRuns(index: number, isSelected: InfoHashFilter, write: (record: RecordView) => void): void {
     const { runs, store, scratch } = this
     const run = runs.read(index)
-    if (!runs.isInUse(run) || !isSelected(run.infoHash, 0)) return null
+    if (!runs.isInUse(run) || !isSelected(run.memory.words, run.offset + RUN.offsets.infoHash)) return
     const all = runs.findAll(runs.keyOf(run))
-    if (runs.indexOf(all[0]!) !== index) return null
-    return all.flatMap((each) => {
+    if (runs.indexOf(all[0]!) !== index) return
+    for (const each of all) {
       copyRecord(each, scratch)
       scratch.exportedAt = store.timeSeconds
-      return [...wordsOf(scratch)]
-    })
+      write(scratch)
+    }
   }
 
   /** Stores exported runs, with their times on this cluster's clock. Returns false if they do not fit. */

@@ -8,7 +8,7 @@ import { StepMeter } from '@skep/wire/steps.ts'
 import { peekCredential } from '../credentials/credentials.ts'
 import { EXPORTED_SESSION, SESSION, type Session } from '../records/accounting.ts'
 import type { CredentialRecord } from '../records/credential.ts'
-import { type EditableViewOf, type ReadonlyWords, type ViewOf, wordsOf } from '../records/record.ts'
+import type { EditableViewOf, ReadonlyWords, RecordView, ViewOf } from '../records/record.ts'
 import { isWebPeer, networkPortOf } from '../table/change.ts'
 import { RECORDS_PER_ENTRY, ROAMING_CLIENTS_VERSION } from '../table/cluster-version.ts'
 import { TIME_BUCKET_MS } from '../table/layout.ts'
@@ -123,19 +123,20 @@ export class Sessions {
       this.table.changeKey(session, (changed) => (changed.peerIdHashOrZero = peerIdHashOrZero))
   }
 
-  /**
-   * Returns the session with this index as an EXPORTED_SESSION, which is valid until the next call. Returns
-   * null if the session is free or not selected.
-   */
-  exportSession(index: number, isSelected: InfoHashFilter): Int32Array | null {
+  /** Passes the session at `index` to `write` as an EXPORTED_SESSION, if it is in use and selected. */
+  exportSession(index: number, isSelected: InfoHashFilter, write: (record: RecordView) => void): void {
     const { exported } = this
     const session = this.table.read(index)
-    if (!this.table.isInUse(session) || !isSelected(session.infoHash, 0)) return null
+    if (
+      !this.table.isInUse(session) ||
+      !isSelected(session.memory.words, session.offset + SESSION.offsets.infoHash)
+    )
+      return
     copyExportedFields(session, exported)
     exported.isDisplaced = session.isDisplaced
     exported.idleBuckets = idleBucketsOf(this.store, session)
     exported.notedAge = this.store.bucketsSince(session.notedBucket)
-    return wordsOf(exported)
+    write(exported)
   }
 
   /** Stores exported sessions, except for clients that have one. Returns false if they do not fit. */
@@ -203,18 +204,18 @@ export class Sessions {
 /** What identifies a session. */
 export type Client = Pick<Session, 'passkey' | 'infoHash' | 'peerIdHash'>
 
-const EXPORTED_FIELDS = [
-  'passkey',
-  'infoHash',
-  'peerIdHash',
-  'totalsHash',
-  'isWebPeer',
-  'address',
-  'port',
-  'resetCount',
-] as const
-type ExportedFields = Pick<EditableViewOf<typeof EXPORTED_SESSION>, (typeof EXPORTED_FIELDS)[number]>
+type ExportedFields = Pick<
+  EditableViewOf<typeof EXPORTED_SESSION>,
+  'passkey' | 'infoHash' | 'peerIdHash' | 'totalsHash' | 'isWebPeer' | 'address' | 'port' | 'resetCount'
+>
 
 function copyExportedFields(from: Readonly<ExportedFields>, to: ExportedFields): void {
-  for (const name of EXPORTED_FIELDS) Reflect.set(to, name, from[name])
+  to.passkey = from.passkey
+  to.infoHash = from.infoHash
+  to.peerIdHash = from.peerIdHash
+  to.totalsHash = from.totalsHash
+  to.isWebPeer = from.isWebPeer
+  to.address = from.address
+  to.port = from.port
+  to.resetCount = from.resetCount
 }

@@ -13,7 +13,7 @@ import { type ReadonlyWords, toWords, wordsOf } from '../records/record.ts'
 import { ShardRoutes } from '../slots/ring/routes.ts'
 import { exportAccounting, fillOf } from '../slots/slot-data.ts'
 import { exportSwarms } from '../snapshot/restore-chunks.ts'
-import { ALLOW_LIST, DENY_LIST, infoHashesOf, listedRecords } from '../table/access.ts'
+import { ALLOW_LIST, copyAccessList, DENY_LIST } from '../table/access.ts'
 import * as layout from '../table/layout.ts'
 import { deniedNetworks } from '../table/networks.ts'
 import type { Store } from '../table/store.ts'
@@ -76,8 +76,8 @@ function configurationOf(store: Store, hasCredentials: boolean) {
   const signingKeys = wordsOf(SIGNING_KEYS.at(store.control.memory, CONTROL.offsets.signingKey))
   return {
     'signing keys': signingKeys.slice(0, hasCredentials ? undefined : 0),
-    allowed: infoHashesOf(store, listedRecords(store, ALLOW_LIST)),
-    denied: infoHashesOf(store, listedRecords(store, DENY_LIST)),
+    allowed: copyAccessList(store, ALLOW_LIST),
+    denied: copyAccessList(store, DENY_LIST),
     networks: toWords(Buffer.concat(deniedNetworks(store))),
     hybrids: exportHybridPairs(store),
     state: Int32Array.of(

@@ -87,6 +87,8 @@ export function findChunkError({ kind, words }: BackupChunk, swarms: RestoreChun
   const size = RECORD_WORDS[kind]
   if (words.length % size !== 0) return `a record of ${kind} is truncated`
   const type = kind === 'sessions' ? EXPORTED_SESSION : kind === 'runs' ? RUN : null
-  if (type?.decodeAll(words).some(({ passkey }) => passkey === 0)) return `a record of ${kind} has no passkey`
+  if (type === null) return null
+  for (let at = type.offsets.passkey; at < words.length; at += size)
+    if (words[at] === 0) return `a record of ${kind} has no passkey`
   return null
 }

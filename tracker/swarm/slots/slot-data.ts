@@ -15,6 +15,7 @@ import {
   findExpendableTorrents,
   isExpendable,
 } from '../peers/idle-torrents.ts'
+import { copyWords, type RecordView } from '../records/record.ts'
 import type { ExportedTorrent } from '../records/restore-chunk.ts'
 import { TORRENT } from '../records/torrent.ts'
 import { importPeer, restoreCountAndAge, restorePublication } from '../snapshot/swarm-builder.ts'
@@ -99,20 +100,31 @@ export function* exportAccounting(
 ): Generator<SlotChunk | null> {
   const { sessions, ledger } = accounting
   if (ledger.lostRunSeconds > 0) yield { kind: 'lost runs', words: Int32Array.of(ledger.lostRunSeconds) }
+  let words = new Int32Array(chunkWords)
+  let length = 0
+  const write = ({ memory, offset, wordCount }: RecordView): void => {
+    if (length + wordCount > words.length)
+      words = new Int32Array(words.buffer.transfer(8 * (length + wordCount)))
+    copyWords(memory.words, offset, words, length, wordCount)
+    length += wordCount
+  }
+  const takeWords = (): Int32Array => {
+    const taken = words.slice(0, length)
+    length = 0
+    return taken
+  }
   const parts = [
-    ['sessions', store.sessions.state.highWater, (n: number) => sessions.exportSession(n, isSelected)],
-    ['runs', store.runs.state.highWater, (n: number) => ledger.exportRuns(n, isSelected)],
+    ['sessions', store.sessions.state.highWater, (n: number) => sessions.exportSession(n, isSelected, write)],
+    ['runs', store.runs.state.highWater, (n: number) => ledger.exportRuns(n, isSelected, write)],
   ] as const
   for (const [kind, count, exportRecord] of parts) {
-    const words: number[] = []
     for (let number = 0; number < count; number++) {
-      const record = exportRecord(number)
-      if (record !== null) words.push(...record)
+      exportRecord(number)
       // No chunk spans two steps. A client can be exported again after a pause, and must then replace itself.
-      if (words.length >= chunkWords || number % RECORDS_PER_STEP === RECORDS_PER_STEP - 1)
-        yield words.length > 0 ? { kind, words: Int32Array.from(words.splice(0)) } : null
+      if (length >= chunkWords || number % RECORDS_PER_STEP === RECORDS_PER_STEP - 1)
+        yield length > 0 ? { kind, words: takeWords() } : null
     }
-    if (words.length > 0) yield { kind, words: Int32Array.from(words) }
+    if (length > 0) yield { kind, words: takeWords() }
   }
 }
 

@@ -99,6 +99,18 @@ export function infoHashesOf({ accessRecords }: Store, records: readonly number[
   return hashes
 }
 
+/** Returns all info_hashes of a list, with five words each. Call it on the replica thread. */
+export function copyAccessList(store: Store, list: AccessList): Int32Array {
+  const hashes = new Int32Array(store.control[ENTRIES[list]] * INFO_HASH_WORDS)
+  const { region, state } = store.accessRecords
+  for (let record = 0, at = 0, end = state.highWater; record < end && at < hashes.length; record++) {
+    if ((listsOf(store, record) & list) === 0) continue
+    copyWords(region.words, record * RECORD_WORDS, hashes, at, INFO_HASH_WORDS)
+    at += INFO_HASH_WORDS
+  }
+  return hashes
+}
+
 /**
  * Compares a list with `hashes`, which has five words per info_hash. Returns the info_hashes that the list
  * lacks, and those that only the list has. Yields whenever the caller should let other work run.
