@@ -62,7 +62,7 @@ export function createInvocation(options: OptionValues, io = PROCESS_IO) {
      */
     async printListing<Row>(pages: AsyncIterable<readonly Row[]>, { toJson, toLines }: ListingFormat<Row>) {
       // A pager, or the end of a pipeline, would share the terminal with the progress.
-      const showsProgress = fstatSync(1).isFile()
+      const showsProgress = process.stderr.isTTY && fstatSync(1).isFile()
       let [count, isFirstPage] = [0, true]
       for await (const rows of pages) {
         const lines = json ? rows.map((row) => JSON.stringify(toJson(row))) : toLines(rows, isFirstPage)

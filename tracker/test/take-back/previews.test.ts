@@ -4,6 +4,7 @@ import assert from 'node:assert/strict'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { type TestContext, test } from 'node:test'
+import { runAtOnce } from '@skep/wire/steps.ts'
 import { ROOT_TOKEN } from '../../admin/control/fixtures/fixture.ts'
 import { SwarmChangeScanner } from '../../admin/listing/changes.ts'
 import { SwarmFilter } from '../../admin/listing/filter.ts'
@@ -131,7 +132,7 @@ test('a hidden swarm leaves the full scrape, the list and the watches, and retur
     scanner.scan()
     const { swarms, gone } = watch.nextUpdate()!
     const listed = sortSwarms(store, { order: 'size', reverse: false, filter: '' }).torrentSlots.length
-    const scraped = scrapeAllTorrents(new Announcer(store, 1), store)!.size
+    const scraped = runAtOnce(scrapeAllTorrents(new Announcer(store, 1), store))!.size
     return { listed, scraped, added: swarms.length, gone: gone.length }
   }
   assert.deepEqual(look(), { listed: 9, scraped: 9, added: 9, gone: 0 })

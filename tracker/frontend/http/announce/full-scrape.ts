@@ -1,5 +1,6 @@
-// The full scrape over all shards.
+// The full scrape, which covers all shards. It runs in steps, because this thread also serves announces.
 
+import { runInSteps } from '@skep/runtime/steps.ts'
 import { count } from '@skep/wire/json.ts'
 import { binaryId } from '@skep/wire/tracker/web-request.ts'
 import * as v from 'valibot'
@@ -8,29 +9,42 @@ import { callAllShards, servedSlotsOf } from '../../../shard/forward/fan-out.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import { slotList } from '../../../swarm/slots/ring/schemas.ts'
 import type { Store } from '../../../swarm/table/store.ts'
-import { scrapeResponse } from './responses.ts'
+import { longScrapeResponse, type SwarmCounts, TORRENTS_PER_STEP } from './responses.ts'
 import { MAX_FULL_SCRAPE_TORRENTS, scrapeAllTorrents } from './scrape.ts'
 
-const countsSchema = v.object({ seeders: count, leechers: count, completed: v.number() })
+const filesSchema = v.array(
+  v.tuple([binaryId, v.object({ seeders: count, leechers: count, completed: v.number() })]),
+)
 const FULL_SCRAPE_SERVICE = {
   name: 'full-scrape',
   request: v.object({}),
-  /** The slots that a shard serves, and their torrents. `files` is null if there are too many. */
-  response: v.object({ slots: slotList, files: v.nullable(v.array(v.tuple([binaryId, countsSchema]))) }),
+  /** The slots that a shard serves, and their torrents as in `filesSchema`, or null if there are too many. */
+  response: v.object({ slots: slotList, files: v.nullable(v.array(v.unknown())) }),
 }
 
-export class ShardedFullScrape {
-  private readonly shards: ShardClient
+export class FullScrape {
+  private readonly shards: ShardClient | undefined
+  private readonly store: Store
+  private readonly announcer: Announcer
   private readonly minIntervalSeconds: number
   private pendingBody: Promise<string | null> | null = null
 
-  constructor(shards: ShardClient, store: Store, announcer: Announcer, minIntervalSeconds: number) {
+  constructor(
+    shards: ShardClient | undefined,
+    store: Store,
+    announcer: Announcer,
+    minIntervalSeconds: number,
+  ) {
     this.shards = shards
+    this.store = store
+    this.announcer = announcer
     this.minIntervalSeconds = minIntervalSeconds
-    const { routes } = shards.queue
-    shards.channels.handleJsonCalls(FULL_SCRAPE_SERVICE, () => {
+    shards?.channels.handleJsonCalls(FULL_SCRAPE_SERVICE, async () => {
+      const { routes } = shards.queue
       const slotsBefore = servedSlotsOf(routes)
-      const files = scrapeAllTorrents(announcer, store, (words, at) => routes.servesInfoHash(words, at))
+      const files = await runInSteps(
+        scrapeAllTorrents(announcer, store, (words, at) => routes.servesInfoHash(words, at)),
+      )
       return { slots: slotsBefore.filter((slot) => routes.serves(slot)), files: files && [...files] }
     })
   }
@@ -40,20 +54,36 @@ export class ShardedFullScrape {
    * unavailable. Concurrent requests share one result.
    */
   body(): Promise<string | null> {
-    this.pendingBody ??= this.mergeParts().finally(() => {
-      this.pendingBody = null
-    })
+    this.pendingBody ??= this.readFiles()
+      .then((files) => files && runInSteps(longScrapeResponse(files, this.minIntervalSeconds)))
+      .finally(() => {
+        this.pendingBody = null
+      })
     return this.pendingBody
   }
 
-  private async mergeParts(): Promise<string | null> {
-    const { routes } = this.shards.queue
-    const parts = await callAllShards(routes, this.shards.channels, FULL_SCRAPE_SERVICE, {})
+  private async readFiles(): Promise<Map<string, SwarmCounts> | null> {
+    const { shards } = this
+    if (!shards?.queue.routes.isSharded) {
+      const files = await runInSteps(scrapeAllTorrents(this.announcer, this.store))
+      if (!shards?.queue.routes.isSharded) return files
+    }
+    const parts = await callAllShards(shards.queue.routes, shards.channels, FULL_SCRAPE_SERVICE, {})
     if (parts.some(({ files }) => files === null)) return null
-    const files = new Map(parts.flatMap((part) => part.files!))
-    if (files.size > MAX_FULL_SCRAPE_TORRENTS)
-      for (const [infoHash, { seeders, leechers }] of files)
-        if (seeders + leechers === 0) files.delete(infoHash)
-    return files.size > MAX_FULL_SCRAPE_TORRENTS ? null : scrapeResponse(files, this.minIntervalSeconds)
+    return await runInSteps(mergeParts(parts.map(({ files }) => files!)))
   }
+}
+
+function* mergeParts(parts: readonly unknown[][]): Generator<void, Map<string, SwarmCounts> | null> {
+  const files = new Map<string, SwarmCounts>()
+  for (const part of parts)
+    for (let at = 0; at < part.length; at += TORRENTS_PER_STEP) {
+      for (const [infoHash, counts] of v.parse(filesSchema, part.slice(at, at + TORRENTS_PER_STEP)))
+        files.set(infoHash, counts)
+      yield
+    }
+  if (files.size > MAX_FULL_SCRAPE_TORRENTS)
+    for (const [infoHash, { seeders, leechers }] of files)
+      if (seeders + leechers === 0) files.delete(infoHash)
+  return files.size > MAX_FULL_SCRAPE_TORRENTS ? null : files
 }

@@ -5,6 +5,7 @@ import { test } from 'node:test'
 import { latin1 } from '@skep/wire/bittorrent/bencode.ts'
 import { encodePeers } from '@skep/wire/bittorrent/compact.ts'
 import { formatIPv6, parseIPv6 } from '@skep/wire/net/ip.ts'
+import { runAtOnce } from '@skep/wire/steps.ts'
 import { encodeFailureReply, encodeScrapeReply } from '@skep/wire/tracker/fixtures/http-tracker.ts'
 import {
   type AnnounceReply,
@@ -17,6 +18,7 @@ import {
   bencodedFailureResponse,
   compactAnnounceResponse,
   httpResponse,
+  longScrapeResponse,
   nonCompactAnnounceResponse,
   scrapeResponse,
 } from './responses.ts'
@@ -116,6 +118,7 @@ test('scrape responses are sorted by info_hash and match the encoder in lib/wire
         )
         const expected = encodeScrapeReply({ kind: 'scrape', files, minRequestIntervalSeconds: 60 })
         assert.equal(scrapeResponse(entries, 60), latin1(expected))
+        assert.equal(runAtOnce(longScrapeResponse(entries, 60)), latin1(expected))
       },
     ),
   )

@@ -3,6 +3,10 @@
 
 import { STATUS_CODES } from 'node:http'
 import { formatIPv4, formatIPv6 } from '@skep/wire/net/ip.ts'
+import { StepMeter } from '@skep/wire/steps.ts'
+
+/** The number of torrents in one step of a full scrape. */
+export const TORRENTS_PER_STEP = 2048
 
 /**
  * HTTP statuses of tracker responses. Failures that the user should see are sent with 200, because most
@@ -94,11 +98,31 @@ export function bencodedFailureResponse(
  * of 0 is omitted.
  */
 export function scrapeResponse(entries: Map<string, SwarmCounts>, minRequestInterval: number): string {
-  let files = ''
-  for (const hash of [...entries.keys()].sort()) {
-    const counts = entries.get(hash)!
-    files += `20:${hash}d8:completei${counts.seeders}e10:downloadedi${counts.completed}e10:incompletei${counts.leechers}ee`
+  return scrapeResponseAround(encodeScrapedFiles([...entries.keys()], entries), minRequestInterval)
+}
+
+/** Like `scrapeResponse`, but yields between the groups of info_hashes that have the same first byte. */
+export function* longScrapeResponse(entries: Map<string, SwarmCounts>, minRequestInterval: number) {
+  const groups = Map.groupBy(entries.keys(), (hash) => hash.charCodeAt(0))
+  const meter = new StepMeter(TORRENTS_PER_STEP)
+  const parts: string[] = []
+  for (let byte = 0; byte < 256; byte++) {
+    const hashes = groups.get(byte) ?? []
+    if (meter.isDue(hashes.length)) yield
+    parts.push(encodeScrapedFiles(hashes, entries))
   }
+  return scrapeResponseAround(parts.join(''), minRequestInterval)
+}
+
+function encodeScrapedFiles(hashes: string[], entries: Map<string, SwarmCounts>): string {
+  const files = hashes.sort().map((hash) => {
+    const counts = entries.get(hash)!
+    return `20:${hash}d8:completei${counts.seeders}e10:downloadedi${counts.completed}e10:incompletei${counts.leechers}ee`
+  })
+  return files.join('')
+}
+
+function scrapeResponseAround(files: string, minRequestInterval: number): string {
   const flags = minRequestInterval === 0 ? '' : `5:flagsd20:min_request_intervali${minRequestInterval}ee`
   return `d5:filesd${files}e${flags}e`
 }

@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { runAtOnce } from '@skep/wire/steps.ts'
 import { bootstrappedStore, SMALL_LIMITS, TestSite } from '../../../swarm/accounting/fixtures/site.ts'
 import { Announcer } from '../../../swarm/queries/announce.ts'
 import { MAX_FULL_SCRAPE_TORRENTS, scrapeAllTorrents } from './scrape.ts'
@@ -12,7 +13,7 @@ test('leaves out the torrents without peers only if there would be too many', ()
     for (let i = 0; i < count; i++)
       site.applier.tableWriter.importCompletions(Int32Array.of(i, 1, 2, 3, 4), 1)
   }
-  const sizeOfScrape = () => scrapeAllTorrents(new Announcer(site.store, 1), site.store)?.size
+  const sizeOfScrape = () => runAtOnce(scrapeAllTorrents(new Announcer(site.store, 1), site.store))?.size
   site.announce({ user: null, torrent: 1 })
   importCounts(10)
   assert.equal(sizeOfScrape(), 11)

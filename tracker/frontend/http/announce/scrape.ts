@@ -1,13 +1,14 @@
 // Looks up swarm counts for scrapes, either for the requested torrents or for all of them.
 
+import { StepMeter } from '@skep/wire/steps.ts'
 import { isSwarmHidden } from '../../../swarm/peers/hidden-swarms.ts'
 import type { Announcer } from '../../../swarm/queries/announce.ts'
 import { TORRENT } from '../../../swarm/records/torrent.ts'
 import type { Store } from '../../../swarm/table/store.ts'
 import type { ScrapeQuery } from './query.ts'
-import type { SwarmCounts } from './responses.ts'
+import { type SwarmCounts, TORRENTS_PER_STEP } from './responses.ts'
 
-/** Maximum number of torrents in a full scrape. That many take about 8 MiB and 0.1 s. */
+/** Maximum number of torrents in a full scrape. That many take about 8 MiB. */
 export const MAX_FULL_SCRAPE_TORRENTS = 100_000
 
 const lastScans = new WeakMap<Store, { timeSeconds: number; offsets: readonly number[] | null }>()
@@ -46,22 +47,25 @@ export function countsByInfoHash(
 /**
  * Returns the counts of all torrents that are not hidden by info_hash. If there are more than
  * MAX_FULL_SCRAPE_TORRENTS, it leaves out those without peers, and returns null if that does not suffice.
- * `isIncluded` selects torrents by the info_hash at words[at].
+ * `isIncluded` selects torrents by the info_hash at words[at]. It yields after each step.
  */
-export function scrapeAllTorrents(
+export function* scrapeAllTorrents(
   announcer: Announcer,
   store: Store,
   isIncluded: (words: Int32Array, at: number) => boolean = () => true,
-): Map<string, SwarmCounts> | null {
+): Generator<void, Map<string, SwarmCounts> | null> {
   const { torrentRecords } = store
   const hasRoomForEmpty = store.torrentCount - store.control.hiddenTorrents <= MAX_FULL_SCRAPE_TORRENTS
   const offsets = hasRoomForEmpty ? findVisibleTorrents(store, true) : recentTorrentsWithPeers(store)
   if (offsets === null) return null
   const bytes = new Uint8Array(torrentRecords.buffer)
+  const meter = new StepMeter(TORRENTS_PER_STEP)
   const files = new Map<string, SwarmCounts>()
-  for (const k of offsets)
+  for (const k of offsets) {
+    if (meter.isDue()) yield
     if (store.torrentAt(k).isInUse && !isSwarmHidden(store, k) && isIncluded(torrentRecords, k))
       files.set(infoHashAsLatin1At(bytes, k), swarmCountsAt(announcer, torrentRecords, k))
+  }
   return files
 }
 

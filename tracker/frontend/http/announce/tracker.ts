@@ -19,7 +19,7 @@ import { WORDS_PER_CHANGE_RECORD, WordRing } from '../../../threads/ring.ts'
 import type { HttpCounts } from '../request/counters.ts'
 import { equalIntervalsFromSeconds, writeChangeRecord } from './change-record.ts'
 import type { RequestCodec } from './codec.ts'
-import { ShardedFullScrape } from './full-scrape.ts'
+import { FullScrape } from './full-scrape.ts'
 import type { AnnounceAwaitingCommit, DeferredAnnounce, ResponseRecipient } from './pending-request.ts'
 import { AnnounceQuery, FULL_SCRAPE_DISABLED, ScrapeQuery } from './query.ts'
 import {
@@ -31,7 +31,7 @@ import {
   type SwarmCounts,
   scrapeResponse,
 } from './responses.ts'
-import { countsByInfoHash, scrapeAllTorrents, swarmCountsInRequestOrder } from './scrape.ts'
+import { countsByInfoHash, swarmCountsInRequestOrder } from './scrape.ts'
 
 /** Minimum `interval` in a permanent failure response, in seconds. */
 const PERMANENT_FAILURE_RETRY_SECONDS = 1800
@@ -90,7 +90,7 @@ export class HttpTracker {
   private readonly options: HttpTrackerOptions
   private readonly peerRefreshRing: WordRing
   private readonly topTalkers: talkers.TopTalkersSampler | null
-  private readonly shardedFullScrape: ShardedFullScrape | undefined
+  private readonly fullScrape: FullScrape
   private readonly announceQuery = new AnnounceQuery()
   private readonly scrapeQuery = new ScrapeQuery()
   /** The change record of the current announce. */
@@ -120,8 +120,7 @@ export class HttpTracker {
     this.pipeline = new AnnouncePipeline({ ...options, commitQueue, peerRefreshRing })
     this.topTalkers =
       options.topTalkers === undefined ? null : new talkers.TopTalkersSampler(options.topTalkers)
-    this.shardedFullScrape =
-      shards && new ShardedFullScrape(shards, store, this.pipeline.announcer, options.minIntervalSeconds)
+    this.fullScrape = new FullScrape(shards, store, this.pipeline.announcer, options.minIntervalSeconds)
     this.request.addressAt = 0
   }
 
@@ -361,39 +360,38 @@ export class HttpTracker {
     this.setClient(client, query.credential)
     const result = pipeline.admit(this.request, query.infoHashWords, 0, query.infoHashCount)
     if (result !== outcomes.ADMITTED) return outcomes.isOutcome(result) ? this.encodeFailure(result) : result
-    if (pipeline.routes.isSharded) return this.forwardScrape(client, responder, isFullScrape)
-    if (!isFullScrape)
-      return this.encodeScrape(query.infoHashBytes, swarmCountsInRequestOrder(pipeline.announcer, query))
-    const files = scrapeAllTorrents(pipeline.announcer, options.store)
-    return this.encodeFullScrape(files && scrapeResponse(files, options.minIntervalSeconds))
+    if (isFullScrape) return this.startFullScrape(responder)
+    if (pipeline.routes.isSharded) return this.forwardScrape(client, responder)
+    return this.encodeScrape(query.infoHashBytes, swarmCountsInRequestOrder(pipeline.announcer, query))
   }
 
-  /** Forwards the current scrape to the shards that own its torrents. Returns FORWARD or a failure. */
-  private forwardScrape(
-    address: ClientAddress | null,
-    responder: ResponseRecipient,
-    isFullScrape: boolean,
-  ): PipelineResult {
-    const { shards, httpCounters } = this.options
-    const { hasLease, credentialNumber } = this.pipeline
-    // The other shards do not check the credential of a full scrape, so this replica's passkeys must be
-    // current.
-    if (isFullScrape && !hasLease) return this.encodeFailure(outcomes.NO_LEADER)
-    const { infoHashWords, infoHashBytes, infoHashCount } = this.scrapeQuery
-    const hashes = infoHashBytes.slice(0, infoHashCount * 20)
+  /** Returns FORWARD, because the response comes later, or a failure. */
+  private startFullScrape(responder: ResponseRecipient): PipelineResult {
+    if (this.pipeline.routes.isSharded) {
+      // The other shards do not check the credential, so this replica's passkeys must be current.
+      if (!this.pipeline.hasLease) return this.encodeFailure(outcomes.NO_LEADER)
+      this.options.httpCounters.forwarded++
+    }
     const respond = (encode: () => PipelineResult): void =>
       this.respondLater(SCRAPE_REQUEST, responder, encode)
+    this.fullScrape.body().then(
+      (body) => respond(() => this.encodeFullScrape(body)),
+      () =>
+        respond(() => this.encodeFailure(outcomes.SHARD_UNAVAILABLE, 'a shard is unavailable, try again')),
+    )
+    return outcomes.FORWARD
+  }
+
+  /** Forwards the current scrape to the shards that own its torrents. Returns FORWARD. */
+  private forwardScrape(address: ClientAddress | null, responder: ResponseRecipient): PipelineResult {
+    const { shards, httpCounters } = this.options
+    const { credentialNumber } = this.pipeline
+    const { infoHashWords, infoHashBytes, infoHashCount } = this.scrapeQuery
+    const hashes = infoHashBytes.slice(0, infoHashCount * 20)
     httpCounters.forwarded++
-    if (isFullScrape)
-      this.shardedFullScrape!.body().then(
-        (body) => respond(() => this.encodeFullScrape(body)),
-        () =>
-          respond(() => this.encodeFailure(outcomes.SHARD_UNAVAILABLE, 'a shard is unavailable, try again')),
-      )
-    else
-      void shards!
-        .scrape(infoHashWords, infoHashCount, { address, credentialNumber }, this.request.arrivedMs)
-        .then((counts) => respond(() => this.encodeScrape(hashes, counts)))
+    void shards!
+      .scrape(infoHashWords, infoHashCount, { address, credentialNumber }, this.request.arrivedMs)
+      .then((counts) => this.respondLater(SCRAPE_REQUEST, responder, () => this.encodeScrape(hashes, counts)))
     return outcomes.FORWARD
   }
 
