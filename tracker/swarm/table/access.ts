@@ -9,7 +9,7 @@
 
 import { ACCESS_RECORD, COPIED_ACCESS_RECORD } from '../records/access.ts'
 import { CONTROL } from '../records/control.ts'
-import { areWordsEqual, copyRecord, copyWords, type ReadonlyWords, wordsOf } from '../records/record.ts'
+import { areWordsEqual, copyWords, type ReadonlyWords } from '../records/record.ts'
 import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import { type AccessOperation, EFFECT_ON_ENTRIES, isActiveAfter } from './list-operations.ts'
 import type { Store } from './store.ts'
@@ -172,17 +172,20 @@ export function changeAccessList(
  * Each is a COPIED_ACCESS_RECORD.
  */
 export function* changedAccessRecords({ accessRecords }: Store, since: number, end: number) {
-  const changed: number[] = []
-  const copy = COPIED_ACCESS_RECORD.create()
+  const { wordCount, offsets } = COPIED_ACCESS_RECORD
+  const maxRecords = Math.ceil((MAX_INFO_HASHES_PER_ENTRY * INFO_HASH_WORDS) / wordCount)
+  const changed = new Int32Array(Math.min(end, maxRecords) * wordCount)
+  let length = 0
   for (let record = 0; record < end; record++) {
     if (accessRecords.peek(record).configVersion <= since) continue
-    copyRecord(accessRecords.peek(record), ACCESS_RECORD.at(copy.memory, 0))
-    copy.index = record
-    changed.push(...wordsOf(copy))
-    if (changed.length >= MAX_INFO_HASHES_PER_ENTRY * INFO_HASH_WORDS)
-      yield Int32Array.from(changed.splice(0))
+    copyWords(accessRecords.region.words, record * RECORD_WORDS, changed, length, RECORD_WORDS)
+    changed[length + offsets.index] = record
+    length += wordCount
+    if (length < changed.length) continue
+    yield changed.slice()
+    length = 0
   }
-  if (changed.length > 0) yield Int32Array.from(changed)
+  if (length > 0) yield changed.slice(0, length)
 }
 
 /** Stores what `changedAccessRecords` yielded on shard 0, which checks that its lists fit every shard. */
