@@ -42,6 +42,8 @@ export type AccessFileOptions = {
   readonly entryType: ListEntryType
   /** Returns the number of entries in the active list. */
   readonly activeEntryCount: () => number
+  /** What the caller has already parsed, and the file's stamp then. */
+  readonly parsed?: { readonly stamp: string; readonly entries: AccessListEntries }
   readonly log: Logger
 }
 
@@ -55,13 +57,13 @@ export type AccessFileWatcher = {
 }
 
 export async function watchAccessFile(options: AccessFileOptions): Promise<AccessFileWatcher> {
-  const { path, log } = options
+  const { path, log, parsed } = options
   const file = new SettledFile(path, MAX_LIST_FILE_BYTES)
   let committed = await readCommittedDigest(options)
   let lastError = ''
   /** The stamp of the file when it was last parsed. A long list takes seconds, so that happens only once. */
-  let parsedStamp = ''
-  let uncommitted: AccessListEntries | null = null
+  let parsedStamp = parsed?.stamp ?? ''
+  let uncommitted = parsed === undefined || parsed.entries.sha256Hex === committed ? null : parsed.entries
 
   const folders = watchFileDirectories(path, () => void checkNow())
   const stopping = new AbortController()
@@ -77,7 +79,8 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     folders.watchSymlinkTarget(await file.targetDirectory(stopping.signal))
   const readChanges = async (): Promise<void> => {
     const found = await file.readWhenSettled(stopping.signal, parsedStamp)
-    if (found.kind === 'unchanged') return
+    // Another symlink can lead to the same file.
+    if (found.kind === 'unchanged') return await watchTarget()
     parsedStamp = ''
     uncommitted = null
     if (found.kind === 'stopped') return

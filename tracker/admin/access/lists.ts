@@ -120,6 +120,7 @@ export async function loadAccessListFiles(
           ...initial,
           clusterId,
           digestPath,
+          parsed: { stamp: initial.stamp, entries: initial.parsedEntries },
           log,
           commitList: ({ packedEntries }: AccessListEntries) =>
             commitList(changes, initial, packedEntries, log),
@@ -166,6 +167,7 @@ async function readStartupListFile(
     flagName,
     isEmptyFile: lacksContent(text),
     parsedEntries: read.entries,
+    stamp: found.kind === 'text' && !lacksContent(text) ? found.stamp : '',
   }
 }
 
