@@ -3,6 +3,7 @@
 import { sep } from 'node:path'
 import type { ImportedTorrent, ImportResult } from '@skep/wire/agent/import.ts'
 import type { Contents } from '@skep/wire/bittorrent/contents.ts'
+import type { Metainfo } from '@skep/wire/bittorrent/metainfo.ts'
 import { swarmHashes } from '@skep/wire/bittorrent/metainfo.ts'
 import type { Session } from '../session/session.ts'
 import { resolveTorrentSource } from '../session/sources.ts'
@@ -11,8 +12,10 @@ import { CommandError } from '../session/state/command-error.ts'
 import { FileLayout } from '../storage/fs/layout.ts'
 import { POSIX_RULES, sanitizedFilePaths } from '../storage/fs/names.ts'
 import type { LedgerRegistry } from '../storage/guard/registry.ts'
+import { hash } from '../storage/io/hashing/hash.ts'
 import { type ImportedFiles, inspectImportedFiles } from '../storage/ownership/import.ts'
 import { hasBit, isValidBitfield } from '../torrent/state/bitfield.ts'
+import { PieceRoots } from '../torrent/state/piece-layers.ts'
 
 /** Imports a torrent. With `dryRun`, it returns the same result or error, and changes nothing. */
 export async function importTorrent(
@@ -75,7 +78,7 @@ export async function importTorrent(
 
 /** Inspects the first directory that has any of the files. Rejects if downloaded files are missing. */
 async function findFiles(
-  contents: Contents,
+  contents: Metainfo,
   torrent: ImportedTorrent,
   allowedPaths: AllowedPaths,
   registry: LedgerRegistry,
@@ -90,6 +93,9 @@ async function findFiles(
   if (new Set(dataPaths).size < dataPaths.length)
     throw new CommandError('malformed', 'two files of the torrent have the same path')
   const isFileWanted = (file: number): boolean => torrent.files[file]!.priority !== 'skip'
+  // Without the piece hashes of a v2 torrent, no file could pass.
+  const doubtsFiles =
+    contents.pieceHashes !== null || new PieceRoots(contents, contents.pieceLayers, hash).hasAllHashes
   let found: ImportedFiles | undefined
   // An unfinished download is in the incomplete directory, even if its destination has a file of that name.
   const folders = torrent.completedAt === null ? torrent.searchFolders.toReversed() : torrent.searchFolders
@@ -99,7 +105,7 @@ async function findFiles(
     const trustedUntil = torrent.searchFolders.includes(folder) ? torrent.trustedUntil : 0
     const next = await inspectImportedFiles(
       contents,
-      { ...torrent, root, paths, have, isFileWanted, trustedUntil },
+      { ...torrent, root, paths, have, isFileWanted, trustedUntil, doubtsFiles },
       registry,
     )
     if (found === undefined || next.existingFileCount > 0) found = next

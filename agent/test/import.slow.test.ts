@@ -114,6 +114,16 @@ for (const [what, bytes, deleted] of [
   })
 }
 
+test('a v2 torrent without its piece hashes is seeded, although no piece can be checked', async (t) => {
+  const { client, folder, importTorrent } = await setUp(t)
+  writeFileSync(join(folder, 'a'), DATA)
+  const leaf = createHash('sha256').update(DATA.subarray(0, PIECE_BYTES)).digest()
+  const file = { length: DATA.length, 'pieces root': createHash('sha256').update(leaf).update(leaf).digest() }
+  const info = { name: 'a', 'meta version': 2, 'piece length': PIECE_BYTES, 'file tree': { a: { '': file } } }
+  await importTorrent({ source: { kind: 'torrent', torrent: encode({ info }).toBase64() } })
+  await waitForTorrent(client, isSeeding)
+})
+
 for (const [clue, history, modifiedAt] of [
   ['it has downloaded nothing', { downloadedBytes: 0 }],
   ['it has downloaded less than the file', { downloadedBytes: 100 }],

@@ -20,8 +20,8 @@ export type OtherClientFiles = OtherClientHistory & {
   /** The pieces that the client has, high bit first. */
   readonly have: Uint8Array
   readonly isFileWanted: (file: number) => boolean
-  /** True if this agent has hashed the files. Otherwise their times may hide an edit. */
-  readonly isHashed?: boolean
+  /** True if the complete files must still pass their hashes, because times can hide an edit. */
+  readonly doubtsFiles?: boolean
 }
 
 export type ImportedFiles = {
@@ -90,7 +90,7 @@ export async function inspectImportedFiles(
     if (isWritableRole(role))
       ledger.updateFileRecord(file, { inherited: true, ...(!facts.isComplete && { dirty: true }) })
     // Like a copy, a doubted file is seeded at once, and hashed before it is sent or deleted (io/doubt.ts).
-    const isDoubted = facts.isComplete && !saved.isHashed
+    const isDoubted = facts.isComplete && saved.doubtsFiles
     if (isTrusted) fileStats[file] = isDoubted ? currentStat.withoutInode() : currentStat
     else bytesToHash += Number(currentStat.sizeBytes)
   }

@@ -2,9 +2,10 @@
 // need it.
 
 import { hasBit } from '../../torrent/state/bitfield.ts'
-import { isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
+import { hasSameSize, isFileStatUnchanged, statRegularFile } from '../fs/file-state.ts'
 import type { ResumeData } from '../io/resume.ts'
 import type { FileInspectionResult, TorrentFilesContext } from './inspect.ts'
+import { isFileComplete } from './move-plan.ts'
 
 export class MovedResumeData {
   private readonly data: TorrentFilesContext
@@ -17,7 +18,12 @@ export class MovedResumeData {
     this.data = data
     this.inspection = inspection
     this.saved = saved
-    this.fileStats = [...(saved?.fileStats ?? [])]
+    // A doubted file that has passed its hashes needs no more, even if it does not move.
+    this.fileStats = (saved?.fileStats ?? []).map((stat, file) => {
+      const now = inspection.fileStats[file]
+      const wasDoubted = hasSameSize(stat, now) && !isFileStatUnchanged(stat, now)
+      return wasDoubted && isFileComplete(data, inspection, file) ? now! : stat
+    })
     this.unverifiedFiles = new Set(saved?.unverifiedFiles)
   }
 

@@ -138,11 +138,7 @@ export async function inspectUploadedFiles(
 ): Promise<ImportedFiles> {
   const history = { addedAt: 0, downloadedBytes: Infinity, incompleteSuffix: '', isFileWanted: () => true }
   const have = fullBitfield(contents.piecesCount)
-  const found = await inspectImportedFiles(
-    contents,
-    { ...hashed, ...history, have, isHashed: true },
-    registry,
-  )
+  const found = await inspectImportedFiles(contents, { ...hashed, ...history, have }, registry)
   const own = new Set(await folder?.listOwnPaths())
   const records = found.records.map((record) =>
     record.role === 'created' && !own.has(fullPath(record))

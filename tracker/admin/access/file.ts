@@ -100,10 +100,15 @@ export async function watchAccessFile(options: AccessFileOptions): Promise<Acces
     const entries = uncommitted
     if (entries === null) return
     await options.commitList(entries)
-    uncommitted = null
     committed = entries.sha256Hex
+    uncommitted = null
     reportError('')
-    await saveCommittedDigest(options, committed)
+    await saveCommittedDigest(options, committed).catch((error: unknown) =>
+      log.warn(
+        { file: path },
+        `${options.flagName}: the next start applies the list again: ${errorMessageOf(error)}`,
+      ),
+    )
     log.info({ file: path, entries: entries.entryCount }, `${options.flagName}: list applied`)
   }
 

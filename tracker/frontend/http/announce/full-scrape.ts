@@ -1,5 +1,7 @@
 // The full scrape, which covers all shards. It runs in steps, because this thread also serves announces.
 
+import { setImmediate } from 'node:timers/promises'
+import { shareNextCall } from '@skep/runtime/concurrency.ts'
 import { runInSteps } from '@skep/runtime/steps.ts'
 import { count } from '@skep/wire/json.ts'
 import { binaryId } from '@skep/wire/tracker/web-request.ts'
@@ -23,11 +25,13 @@ const FULL_SCRAPE_SERVICE = {
 }
 
 export class FullScrape {
+  /** The number of requests that wait for their body. */
+  pendingCount = 0
   private readonly shards: ShardClient | undefined
   private readonly store: Store
   private readonly announcer: Announcer
   private readonly minIntervalSeconds: number
-  private pendingBody: Promise<string | null> | null = null
+  private lastTurn = Promise.resolve()
 
   constructor(
     shards: ShardClient | undefined,
@@ -51,16 +55,23 @@ export class FullScrape {
 
   /**
    * Resolves with the response body, or with null if there are too many torrents. Rejects if a shard is
-   * unavailable. Concurrent requests share one result.
+   * unavailable. Requests share a body, but get it in turn, because sending one takes milliseconds.
    */
-  body(): Promise<string | null> {
-    this.pendingBody ??= this.readFiles()
-      .then((files) => files && runInSteps(longScrapeResponse(files, this.minIntervalSeconds)))
-      .finally(() => {
-        this.pendingBody = null
-      })
-    return this.pendingBody
+  async body(): Promise<string | null> {
+    this.pendingCount++
+    try {
+      const body = await this.buildBody()
+      await (this.lastTurn = this.lastTurn.then(() => setImmediate()))
+      return body
+    } finally {
+      this.pendingCount--
+    }
   }
+
+  private readonly buildBody = shareNextCall(async () => {
+    const files = await this.readFiles()
+    return files && (await runInSteps(longScrapeResponse(files, this.minIntervalSeconds)))
+  })
 
   private async readFiles(): Promise<Map<string, SwarmCounts> | null> {
     const { shards } = this

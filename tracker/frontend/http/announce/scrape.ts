@@ -69,7 +69,7 @@ export function* scrapeAllTorrents(
   return files
 }
 
-/** Scans a large table once per second at most, because a client is charged only for the response's size. */
+/** Scans a large table once per second at most, because a scan that fails is quick to repeat. */
 function recentTorrentsWithPeers(store: Store): readonly number[] | null {
   const { timeSeconds } = store
   if (lastScans.get(store)?.timeSeconds !== timeSeconds)

@@ -124,9 +124,9 @@ export class HttpTracker {
     this.request.addressAt = 0
   }
 
-  /** Number of announces and scraped torrents that wait for another shard. */
+  /** Number of announces and scraped torrents that wait for another shard, and of waiting full scrapes. */
   get forwardedCount(): number {
-    return this.options.shards?.queue.pendingCount ?? 0
+    return (this.options.shards?.queue.pendingCount ?? 0) + this.fullScrape.pendingCount
   }
 
   /** Number of requests that wait for a leader. */
