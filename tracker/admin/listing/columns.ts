@@ -1,13 +1,12 @@
 // Collects swarms as SwarmColumns, which are several times as fast to encode as a message for each swarm.
 
 import { create } from '@bufbuild/protobuf'
+import { INFO_HASH_BYTES } from '@skep/wire/bittorrent/info-hash.ts'
 import {
   type Publication,
   type SwarmColumns,
   SwarmColumnsSchema,
 } from '@skep/wire/proto/gen/skep/tracker/v1/tracker_pb.js'
-
-const INFO_HASH_BYTES = 20
 
 type Counts = { readonly seeders: number; readonly leechers: number; readonly completed: number }
 

@@ -69,7 +69,7 @@ export function* scrapeAllTorrents(
   return files
 }
 
-/** Scans a large table once per second at most, because a scan that fails is quick to repeat. */
+/** Scans a large table once per second at most, because a refused client can ask again at once. */
 function recentTorrentsWithPeers(store: Store): readonly number[] | null {
   const { timeSeconds } = store
   if (lastScans.get(store)?.timeSeconds !== timeSeconds)
