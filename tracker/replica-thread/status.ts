@@ -42,6 +42,7 @@ export function collectReplicaStatus(parts: ReplicaComponents, loopState: MainLo
     term: readyLoop.status.term,
     /** The leader's member ID, or 0 if it is unknown. */
     leaderId: readyLoop.status.leader,
+    isTransferringLeadership: member.isTransferringLeadership,
     members,
     /** The wall clocks of the other shards' leaders. Only a leader knows them. */
     shardClocks: (shardNode?.routes.shards() ?? []).map(({ id }) => ({

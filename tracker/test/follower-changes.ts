@@ -7,6 +7,7 @@ import { createClient } from '@connectrpc/connect'
 import { createGrpcTransport, createGrpcWebTransport } from '@connectrpc/connect-node'
 import { until } from '@skep/testing/harness/wait.ts'
 import { Cluster } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
+import type { Replica } from '../harness/cluster/replicas.ts'
 import { callControl } from '../harness/tracker.ts'
 import { type DeploymentCases, WAIT_MS } from './fixtures/shard-counts.ts'
 
@@ -18,6 +19,18 @@ export const FOLLOWER_CHANGES: DeploymentCases = {
       await follower.control('ImportPasskeys', { rows: [{ name: `user${i}`, passkey: `passkey-${i}` }] })
       await follower.control('GetPasskey', { name: `user${i}` })
     }
+  },
+
+  async 'every replica accepts changes while the leadership moves'(d) {
+    const replicas = d.cluster.shards.get(0)!
+    let isMoving = true
+    const addPasskeys = async (replica: Replica): Promise<void> => {
+      for (let i = 0; isMoving; i++) await replica.control('AddPasskey', { name: `${replica.name}-${i}` })
+    }
+    const moveLeadership = async (): Promise<void> => {
+      for (const next of replicas.all) await replicas.transferLeadershipTo(next)
+    }
+    await Promise.all([...replicas.all.map(addPasskeys), moveLeadership().finally(() => (isMoving = false))])
   },
 
   async 'a forwarded call keeps its role, its error and its audit record'(d) {

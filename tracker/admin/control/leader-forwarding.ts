@@ -51,7 +51,10 @@ const callSchema = v.object({
   caller: v.object({ name: text, role: v.picklist(ROLES_ASCENDING) }),
   address: text,
 })
-const resultSchema = v.union([v.object({ response: text, appliedIndex: count }), rpcErrorSchema])
+const resultSchema = v.union([
+  v.object({ response: text, appliedIndex: count }),
+  v.object({ ...rpcErrorSchema.entries, isLeaderChanging: v.optional(v.boolean()) }),
+])
 
 type ForwarderOptions = {
   readonly store: Store
@@ -65,13 +68,18 @@ type ForwarderOptions = {
 /** Returns an interceptor that forwards changes. `forwarder` returns null until the replica is a member. */
 export function forwardingInterceptor(forwarder: () => LeaderForwarder | null): Interceptor {
   return (next) => async (request) => {
-    if (request.stream) return await next(request)
+    const member = forwarder()
+    if (request.stream || !member || !FORWARDED_METHODS.includes(request.method)) return await next(request)
     const { service, method, contextValues } = request
     const from = contextValues.get(CALLER_CONTEXT_KEY)
     const message = await (method === Cluster.method.importCompletions
-      ? forwarder()?.importAtAllShards(request.message as ImportCompletionsRequest, from)
-      : forwarder()?.forward(method, request.message, from))
-    if (!message) return await next(request)
+      ? member.importAtAllShards(request.message as ImportCompletionsRequest, from)
+      : member.callLeader(
+          method,
+          request.message,
+          from,
+          async () => (await next(request)).message as Message,
+        ))
     return { stream: false, service, method, message, ...contextValues.get(RESPONSE_METADATA_KEY)! }
   }
 }
@@ -87,18 +95,18 @@ export class LeaderForwarder {
   }
 
   /**
-   * Resolves with the leader's response, or with null if this replica must handle the call itself. Like an
-   * announce, a call waits for an election. If that takes too long, the handler rejects the change. `shard`
-   * is the shard whose leader serves the call.
+   * Resolves with the response of the leader of `shard`, which comes from `handleHere` if that is this
+   * replica. Like an announce, a call waits for an election or a transfer of leadership. If that takes too
+   * long, `handleHere` rejects the change.
    */
-  async forward(
+  async callLeader<T>(
     method: DescMethod,
     message: Message,
     from: CallerWithAddress,
+    handleHere: () => Promise<T>,
     shard?: number,
-  ): Promise<Message | null> {
+  ): Promise<T | Message> {
     const { store, requestTimeoutMs } = this.options
-    if (!FORWARDED_METHODS.includes(method)) return null
     const routes = new ShardRoutes(store)
     shard ??= servingShardOf(routes, method, message)
     const isForOtherShard = shard !== routes.localShard
@@ -108,7 +116,13 @@ export class LeaderForwarder {
       await sleep(LEADER_POLL_INTERVAL_MS)
     ) {
       const { role, leaderId, members } = await this.pollStatus()
-      if (role === 'leader' && !isForOtherShard) return null
+      if (role === 'leader' && !isForOtherShard)
+        try {
+          return await handleHere()
+        } catch (error) {
+          if (await this.isLeaderChange(error)) continue
+          throw error
+        }
       const target = isForOtherShard ? shard : members.find(({ id }) => id === leaderId)?.address
       if (target === undefined) continue
       const request = toBinary(method.input, message).toBase64()
@@ -119,34 +133,50 @@ export class LeaderForwarder {
       )
       if (bytes === null) continue
       const result = decodeJson(resultSchema, bytes)
+      if ('code' in result && result.isLeaderChanging) continue
       if ('code' in result) throw new ConnectError(result.message, result.code)
       // Shard 0 has already waited for the replicas of the other shards, and those do not store the swarm.
       if (!isForOtherShard) await this.awaitApplied(result.appliedIndex)
       return fromBinary(method.output, Uint8Array.fromBase64(result.response))
     }
-    return null
+    return await handleHere()
   }
 
   /** Passes each shard's leader the counts of its torrents, and adds up the responses. */
-  async importAtAllShards(
-    request: ImportCompletionsRequest,
-    from: CallerWithAddress,
-  ): Promise<Message | null> {
+  async importAtAllShards(request: ImportCompletionsRequest, from: CallerWithAddress): Promise<Message> {
     const { store, handlers, audit } = this.options
     const method = Cluster.method.importCompletions
+    const handle = handlers.importCompletions as (request: Message) => Promise<Message>
+    const importAt = (part: ImportCompletionsRequest, shard?: number) =>
+      this.callLeader(
+        method,
+        part,
+        from,
+        () => runAudited(audit, from, method, part, () => handle(part)),
+        shard,
+      )
     const routes = new ShardRoutes(store)
-    if (!routes.isSharded) return await this.forward(method, request, from)
+    if (!routes.isSharded) return create(method.output, await importAt(request))
     assertValidImport(request)
     const total = create(method.output)
     for (const [shard, counts] of Map.groupBy(request.counts, ({ infoHash }) => ownerOf(routes, infoHash))) {
-      const part = { ...request, counts }
-      const handle = handlers.importCompletions as (request: Message) => Promise<Message>
-      const { stored, unstored } = ((await this.forward(method, part, from, shard)) ??
-        (await runAudited(audit, from, method, part, () => handle(part)))) as ImportCompletionsResponse
+      const { stored, unstored } = (await importAt(
+        { ...request, counts },
+        shard,
+      )) as ImportCompletionsResponse
       total.stored += stored
       total.unstored += unstored
     }
     return total
+  }
+
+  /** True if a call has changed nothing, and this replica has given up its leadership or is about to. */
+  private async isLeaderChange(error: unknown): Promise<boolean> {
+    if (ConnectError.from(error).code !== Code.Unavailable) return false
+    return await this.options.replica.status().then(
+      ({ role, isTransferringLeadership }) => role !== 'leader' || isTransferringLeadership,
+      () => false,
+    )
   }
 
   /** Calls share their polls, which would otherwise keep a busy replica from catching up. */
@@ -195,9 +225,11 @@ export class LeaderForwarder {
   private serve(channel: Channel, target: ChannelTarget): void {
     const deadlineMs = monotonicMs() + this.options.requestTimeoutMs
     const respond = async (bytes: Uint8Array): Promise<void> => {
-      const result = await this.execute(bytes, target, deadlineMs).catch((error: unknown) => {
+      const result = await this.execute(bytes, target, deadlineMs).catch(async (error: unknown) => {
         const { code, rawMessage } = ConnectError.from(error, Code.Internal)
-        return { code, message: rawMessage }
+        // A call from another shard has already waited for the leader here.
+        const isLeaderChanging = typeof target !== 'number' && (await this.isLeaderChange(error))
+        return { code, message: rawMessage, isLeaderChanging }
       })
       channel.send(encodeJson(result))
     }
@@ -217,12 +249,14 @@ export class LeaderForwarder {
     const method: DescMethod = Cluster.method[name]
     const message = fromBinary(method.input, Uint8Array.fromBase64(request))
     const handle = handlers[name] as (request: Message) => Promise<Message>
+    const handleHere = async (): Promise<Message> => {
+      assertTokenExists(store, from.caller)
+      return create(method.output, await runAudited(audit, from, method, message, () => handle(message)))
+    }
     // A call from another shard arrives at any replica, so it may need a second hop.
-    const forwarded = typeof target === 'number' ? await this.forward(method, message, from, target) : null
-    if (forwarded === null) assertTokenExists(store, from.caller)
-    const response =
-      forwarded ??
-      create(method.output, await runAudited(audit, from, method, message, () => handle(message)))
+    const response = await (typeof target === 'number'
+      ? this.callLeader(method, message, from, handleHere, target)
+      : handleHere())
     const { appliedIndex } = await replica.status()
     return { response: toBinary(method.output, response).toBase64(), appliedIndex }
   }

@@ -66,8 +66,9 @@ export class ClusterSettings {
       assertChangeSucceeded(await createClusterStateEditor(store, replica.propose).changeSettings(change))
     while (!isEmpty(missing()))
       try {
-        if (!(await forwarder.forward(method, request, from)))
-          await runAudited(audit, from, method, request, commitHere)
+        await forwarder.callLeader(method, request, from, () =>
+          runAudited(audit, from, method, request, commitHere),
+        )
         await this.awaitCurrentSettings(() => isEmpty(missing()))
         break
       } catch (error) {
@@ -88,8 +89,9 @@ export class ClusterSettings {
   readonly changeAccessAtLeader: ChangeAccess = async (request) => {
     const { forwarder, from } = this.openForwarder()
     const method = Cluster.method.changeAccess
-    const response = await forwarder.forward(method, create(method.input, request), from)
-    if (response === null) throw new ConnectError('no other replica is the leader', Code.Unavailable)
+    const response = await forwarder.callLeader(method, create(method.input, request), from, () =>
+      Promise.reject(new ConnectError('no other replica is the leader', Code.Unavailable)),
+    )
     return response as ChangeAccessResponse
   }
 
