@@ -6,7 +6,7 @@ import { open, realpath, stat } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { setTimeout as wait } from 'node:timers/promises'
 import { describeFileError } from '../errors.ts'
-import { checkSize, collectBytes, textOf } from './user-file.ts'
+import { checkSize, textOf } from './user-file.ts'
 
 /** Default size limit in bytes. */
 const DEFAULT_MAX_BYTES = 64 * 1024 * 1024
@@ -194,7 +194,7 @@ async function readFileOnce(path: string, maxBytes: number): Promise<FileReadAtt
   // O_NONBLOCK avoids blocking on a FIFO that has replaced the file since the stat.
   await using file = await open(path, constants.O_RDONLY | (constants.O_NONBLOCK ?? 0))
   const { stamp } = stampFromStats(await file.stat({ bigint: true }), maxBytes)
-  const text = textOf(await collectBytes(file.createReadStream({ autoClose: false }), maxBytes))
+  const text = textOf(await file.readFile())
   const after = stampFromStats(await file.stat({ bigint: true }), maxBytes)
   return { stamp, text, isComplete: after.stamp === stamp, ownership: after.ownership }
 }

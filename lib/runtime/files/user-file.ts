@@ -89,7 +89,7 @@ export function readBytesSync(path: string, maxBytes: number): Buffer {
 }
 
 /** Reads to the end, but not beyond the limit, because pipes and devices have no size and may never end. */
-export async function collectBytes(stream: AsyncIterable<Buffer>, maxBytes: number): Promise<Buffer> {
+async function collectBytes(stream: AsyncIterable<Buffer>, maxBytes: number): Promise<Buffer> {
   const chunks: Buffer[] = []
   let length = 0
   for await (const chunk of stream) {

@@ -123,7 +123,7 @@ export async function loadAccessListFiles(
           parsed: { stamp: initial.stamp, entries: initial.parsedEntries },
           log,
           commitList: ({ packedEntries }: AccessListEntries) =>
-            commitList(changes, initial, packedEntries, log),
+            commitList(changes, replica, initial, packedEntries, log),
           activeEntryCount: () => changes.accessListSummary(initial.listId).entries,
         }
         watched.set(initial.listName, await watchAccessFile(options))
@@ -175,13 +175,15 @@ const UNREADABLE_LIST_HINT = 'The replica cannot start with this list: fix the f
 
 async function commitList(
   changes: ClusterStateEditor,
+  replica: ReplicaHandle,
   file: ListFile,
   bytes: Uint8Array,
   log: Logger,
 ): Promise<void> {
-  // Skip the commit if the leader already committed the same list from its own file. On a follower the commit
-  // would fail, because only the leader can change lists.
+  // Only the leader can change a list, and it may have committed the same one from its own file.
   if (await changes.isAccessListEqual(file.listId, bytes)) return
+  if ((await replica.status()).role !== 'leader')
+    throw new Error('the leader has not applied this list yet, so check that it has the same file')
   const changed = await replaceList(changes, file, bytes, log)
   if (changed.kind !== 'done') throw new Error(changed.reason)
 }

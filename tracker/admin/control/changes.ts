@@ -27,6 +27,7 @@ import type { AdminChangeResult, ProposeEntry, TableEditor } from './table-edito
 
 const NO_HASHES = new Int32Array(0)
 const WORDS_PER_ENTRY = access.MAX_INFO_HASHES_PER_ENTRY * 5
+const WORDS_PER_STEP = access.INFO_HASHES_PER_STEP * 5
 
 /** What the editor asks its replica to explain a refusal. */
 type RefusalCauses = {
@@ -96,7 +97,7 @@ export function createClusterStateEditor(
       if (!active || entries !== bytes.length / 20) return false
       return list === DENIED_NETWORKS_LIST
         ? Buffer.concat(deniedNetworks(store)).equals(bytes)
-        : (await compareAccessList(store, list, toWords(bytes))).missing.length === 0
+        : await runInSteps(access.hasAllInfoHashes(store, list, toWords(bytes)))
     },
     /**
      * Changes an access list. A null `expectedRevision` skips the revision check. `hashes` holds concatenated
@@ -179,7 +180,9 @@ async function changeInfoHashList(
   if (capacity.kind !== 'done') return capacity
   let steps: [AccessOperation, Int32Array][] = [[operation, hashes]]
   if (hashes.length > WORDS_PER_ENTRY || (replaces && entries * 5 > WORDS_PER_ENTRY)) {
-    const { missing, extra } = await compareAccessList(store, list, adds ? hashes : NO_HASHES)
+    const { missing, extra } = await runInSteps(
+      access.compareAccessList(store, list, adds ? hashes : NO_HASHES),
+    )
     steps = [
       ...inSteps('delete', replaces ? extra : adds ? NO_HASHES : hashes),
       ...inSteps('insert', missing),
@@ -207,17 +210,12 @@ async function changeInfoHashList(
 
 function inSteps(operation: AccessOperation, hashes: Int32Array) {
   return Array.from(
-    { length: Math.ceil(hashes.length / WORDS_PER_ENTRY) },
+    { length: Math.ceil(hashes.length / WORDS_PER_STEP) },
     (_, i): [AccessOperation, Int32Array] => [
       operation,
-      hashes.subarray(i * WORDS_PER_ENTRY, (i + 1) * WORDS_PER_ENTRY),
+      hashes.subarray(i * WORDS_PER_STEP, (i + 1) * WORDS_PER_STEP),
     ],
   )
-}
-
-/** Compares a list with `hashes` without blocking the thread for long. */
-function compareAccessList(store: Store, list: access.AccessList, hashes: Int32Array) {
-  return runInSteps(access.compareAccessList(store, list, hashes))
 }
 
 /** Checks that this many entries fit into the allow and deny lists of every shard. */

@@ -12,8 +12,9 @@ import { KEPT_COMPLETIONS_VERSION } from '../../swarm/table/cluster-version.ts'
 import { assertChangeSucceeded } from './errors.ts'
 import type { TableEditor } from './table-editor.ts'
 
-/** Applying that many takes a few milliseconds. */
 export const MAX_COUNTS_PER_IMPORT = 4096
+/** Applying that many takes a few milliseconds, also while the index grows. */
+const COUNTS_PER_ENTRY = 1024
 /** It leaves room for as many new completions, because a scrape response has 31 bits. */
 export const MAX_IMPORTED_COUNT = 1_000_000_000
 
@@ -40,7 +41,9 @@ export async function importCompletions(
       throw new ConnectError('a torrent is moving, or its shard is unavailable; try again', Code.Unavailable)
   }
   assertServed()
-  if (counts.length > 0) assertChangeSucceeded(await commitEntry(completionsEntry(counts)))
+  // The import is idempotent, so the client can repeat a call that was applied in part.
+  for (let at = 0; at < counts.length; at += COUNTS_PER_ENTRY)
+    assertChangeSucceeded(await commitEntry(completionsEntry(counts.slice(at, at + COUNTS_PER_ENTRY))))
   // The state machine ignores a count once its slot has begun to move.
   assertServed()
   const reader = new SwarmRowReader(store)

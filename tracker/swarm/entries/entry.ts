@@ -330,8 +330,12 @@ export function deleteSwarmEntry(infoHash: Int32Array): Uint8Array {
 /** Returns the entry that raises completed counts. Propose it only from KEPT_COMPLETIONS_VERSION on. */
 export function completionsEntry(counts: readonly { infoHash: Int32Array; completed: number }[]): Uint8Array {
   const words = new Int32Array(counts.length * IMPORTED_COMPLETIONS.wordCount)
-  for (const [i, count] of counts.entries())
-    Object.assign(IMPORTED_COMPLETIONS.over(words, i * IMPORTED_COMPLETIONS.wordCount), count)
+  const record = IMPORTED_COMPLETIONS.over(words)
+  for (const { infoHash, completed } of counts) {
+    record.infoHash = infoHash
+    record.completed = completed
+    record.moveTo(record.offset + record.wordCount)
+  }
   return encodeEntry(COMPLETIONS_ENTRY_KIND, COMPLETIONS_ENTRY, { count: counts.length }, toBytes(words))
 }
 

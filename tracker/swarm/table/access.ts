@@ -7,6 +7,7 @@
 // `accessIndex` has the head of each hash chain, and then the link that follows each record in its chain. It
 // is not in snapshots.
 
+import { StepMeter } from '@skep/wire/steps.ts'
 import { ACCESS_RECORD, COPIED_ACCESS_RECORD } from '../records/access.ts'
 import { CONTROL } from '../records/control.ts'
 import { areWordsEqual, copyWords, type ReadonlyWords } from '../records/record.ts'
@@ -15,6 +16,8 @@ import { type AccessOperation, EFFECT_ON_ENTRIES, isActiveAfter } from './list-o
 import type { Store } from './store.ts'
 
 const RECORD_WORDS = ACCESS_RECORD.wordCount
+/** The field `lists` has the lowest bits of this word. */
+const LISTS_OFFSET = ACCESS_RECORD.offsets.lists
 const SEQLOCK = CONTROL.offsets.accessSeqlock
 
 export const ALLOW_LIST = 1
@@ -25,8 +28,10 @@ const BOTH_LISTS = ALLOW_LIST | DENY_LIST
 const ENTRIES = { [ALLOW_LIST]: 'allowListEntries', [DENY_LIST]: 'denyListEntries' } as const
 const REVISION = { [ALLOW_LIST]: 'allowListRevision', [DENY_LIST]: 'denyListRevision' } as const
 
-/** Maximum number of info_hashes in one log entry. Applying that many takes a few milliseconds. */
+/** Maximum number of info_hashes in one log entry, and so in an atomic change. */
 export const MAX_INFO_HASHES_PER_ENTRY = 32_768
+/** The size of each step of longer work. It is small, because every lookup misses the CPU's caches. */
+export const INFO_HASHES_PER_STEP = 4096
 /** Maximum number of attempts to read the lists during a change. They take far longer than one change. */
 const MAX_READ_TRIES = 1 << 24
 
@@ -102,13 +107,23 @@ export function infoHashesOf({ accessRecords }: Store, records: readonly number[
 /** Returns all info_hashes of a list, with five words each. Call it on the replica thread. */
 export function copyAccessList(store: Store, list: AccessList): Int32Array {
   const hashes = new Int32Array(store.control[ENTRIES[list]] * INFO_HASH_WORDS)
-  const { region, state } = store.accessRecords
-  for (let record = 0, at = 0, end = state.highWater; record < end && at < hashes.length; record++) {
-    if ((listsOf(store, record) & list) === 0) continue
-    copyWords(region.words, record * RECORD_WORDS, hashes, at, INFO_HASH_WORDS)
-    at += INFO_HASH_WORDS
-  }
+  const { words } = store.accessRecords.region
+  const end = store.accessRecords.state.highWater * RECORD_WORDS
+  // A backup copies the lists in one step, so this loop uses no views.
+  for (let from = 0, to = 0; from < end && to < hashes.length; from += RECORD_WORDS)
+    if ((words[from + LISTS_OFFSET]! & list) !== 0)
+      for (let i = 0; i < INFO_HASH_WORDS; i++) hashes[to++] = words[from + i]!
   return hashes
+}
+
+/** Returns true if a list has all of `hashes`. Yields whenever the caller should let other work run. */
+export function* hasAllInfoHashes(store: Store, list: AccessList, hashes: Int32Array) {
+  const meter = new StepMeter(INFO_HASHES_PER_STEP)
+  for (let at = 0; at < hashes.length; at += INFO_HASH_WORDS) {
+    if (meter.isDue()) yield
+    if ((listsOf(store, findRecord(store, hashes, at)) & list) === 0) return false
+  }
+  return true
 }
 
 /**
@@ -116,17 +131,24 @@ export function copyAccessList(store: Store, list: AccessList): Int32Array {
  * lacks, and those that only the list has. Yields whenever the caller should let other work run.
  */
 export function* compareAccessList(store: Store, list: AccessList, hashes: Int32Array) {
-  const isWanted = new Uint8Array(store.accessRecords.state.highWater)
+  const { region, state } = store.accessRecords
+  const isWanted = new Uint8Array(state.highWater)
   const missing = new Int32Array(hashes.length)
-  let end = 0
+  const extra = new Int32Array(isWanted.length * INFO_HASH_WORDS)
+  const meter = new StepMeter(INFO_HASHES_PER_STEP)
+  let [missingEnd, extraEnd] = [0, 0]
   for (let at = 0; at < hashes.length; at += INFO_HASH_WORDS) {
-    if (at % MAX_INFO_HASHES_PER_ENTRY === 0) yield
+    if (meter.isDue()) yield
     const record = findRecord(store, hashes, at)
     if ((listsOf(store, record) & list) !== 0) isWanted[record] = 1
-    else for (let i = 0; i < INFO_HASH_WORDS; i++) missing[end++] = hashes[at + i]!
+    else for (let i = 0; i < INFO_HASH_WORDS; i++) missing[missingEnd++] = hashes[at + i]!
   }
-  const unwanted = listedRecords(store, list).filter((record) => !isWanted[record])
-  return { missing: missing.subarray(0, end), extra: infoHashesOf(store, unwanted) }
+  for (let record = 0; record < isWanted.length; record++) {
+    if (isWanted[record] === 1 || (listsOf(store, record) & list) === 0) continue
+    for (let i = 0; i < INFO_HASH_WORDS; i++) extra[extraEnd++] = region.words[record * RECORD_WORDS + i]!
+    if (meter.isDue()) yield
+  }
+  return { missing: missing.subarray(0, missingEnd), extra: extra.subarray(0, extraEnd) }
 }
 
 /**
@@ -173,8 +195,7 @@ export function changeAccessList(
  */
 export function* changedAccessRecords({ accessRecords }: Store, since: number, end: number) {
   const { wordCount, offsets } = COPIED_ACCESS_RECORD
-  const maxRecords = Math.ceil((MAX_INFO_HASHES_PER_ENTRY * INFO_HASH_WORDS) / wordCount)
-  const changed = new Int32Array(Math.min(end, maxRecords) * wordCount)
+  const changed = new Int32Array(Math.min(end, INFO_HASHES_PER_STEP) * wordCount)
   let length = 0
   for (let record = 0; record < end; record++) {
     if (accessRecords.peek(record).configVersion <= since) continue
