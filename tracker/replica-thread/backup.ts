@@ -21,6 +21,8 @@ import { isServing, isServingOrWaiting } from './status.ts'
 const MAX_CONCURRENT_BACKUPS = 2
 /** A backup is abandoned if no chunk is read for this long. */
 const BACKUP_IDLE_TIMEOUT_MS = 60_000
+/** A step takes longer than this only before its code is compiled, or if the machine lacks CPU time. */
+const SLOW_STEP_MS = 20
 
 type OpenBackup = {
   readonly fileChunks: AsyncGenerator<Uint8Array, undefined>
@@ -82,7 +84,8 @@ export class BackupStreams {
   async readNextChunk(id: string): Promise<Uint8Array | null> {
     const backup = this.openBackups.get(id)
     if (backup === undefined) throw new Error('the backup was canceled because the client stopped reading it')
-    const nowMs = this.components.clock.now()
+    const { clock, bulkPacer } = this.components
+    const nowMs = clock.now()
     backup.lastReadAtMs = nowMs
     // An election is tolerated, so that it does not waste a long download.
     if (!backup.isForced && !this.hasCurrentTable(nowMs) && !isServingOrWaiting(this.components, nowMs))
@@ -92,7 +95,9 @@ export class BackupStreams {
       this.endBackup(id)
       return null
     }
-    const { bulkPacer } = this.components
+    // A join needs several turns of this thread, and must not wait for a slow step at each.
+    const stepMs = clock.now() - nowMs
+    if (stepMs > SLOW_STEP_MS) await clock.pause(stepMs)
     const bytes = Math.min(chunk.length, backup.progress === null ? Infinity : bulkPacer.pieceBytesTo())
     // The piece moves to the main thread with its whole buffer, which nothing else may use.
     const isWhole = bytes > Buffer.poolSize && bytes === chunk.buffer.byteLength

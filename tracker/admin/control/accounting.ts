@@ -21,7 +21,7 @@ import { assertChangeSucceeded } from './errors.ts'
 import type { Handlers } from './handlers.ts'
 
 const MAX_TRANSFERS_PER_PAGE = 1000
-export const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
+const MAX_HYBRID_PAIRS_PER_CHANGE = 1000
 const INFO_HASH_BYTES = 20
 const CURSOR_PATTERN =
   /^([\da-f]{8})([\da-f]{0,8})-([\da-f]{1,13})-([\da-f]{1,8})(?:-([\da-f]{1,13}))?(\..*)?$/

@@ -23,17 +23,18 @@ export async function readTorrentFile(path: string): Promise<Metainfo> {
   return read.metainfo
 }
 
+/** Joins wait while a replica applies one call. */
+const PAIRS_PER_CALL = 250
+
 /** Registers or removes pairs in batches. Returns the number of pairs that the cluster has afterwards. */
 export async function changeHybridPairs(
   client: ClusterClient,
   pairs: readonly HybridPair[],
   remove = false,
 ): Promise<number> {
-  // This module of the server would slow the start of the commands that only list.
-  const { MAX_HYBRID_PAIRS_PER_CHANGE } = await import('../../admin/control/accounting.ts')
   let total = 0
-  for (let from = 0; from === 0 || from < pairs.length; from += MAX_HYBRID_PAIRS_PER_CHANGE) {
-    const batch = pairs.slice(from, from + MAX_HYBRID_PAIRS_PER_CHANGE)
+  for (let from = 0; from === 0 || from < pairs.length; from += PAIRS_PER_CALL) {
+    const batch = pairs.slice(from, from + PAIRS_PER_CALL)
     total = (await client.changeHybridPairs({ pairs: batch, remove }, { timeoutMs: REGISTER_TIMEOUT_MS }))
       .total
   }

@@ -5,6 +5,7 @@
 import { EXPORTED_HYBRID_PAIR, HYBRID_KEY, HYBRID_PAIR } from '../records/accounting.ts'
 import { CONTROL } from '../records/control.ts'
 import { copyWords, type ReadonlyWords, type ViewOf } from '../records/record.ts'
+import { INFO_HASH_WORDS } from '../records/torrent.ts'
 import type { Store } from '../table/store.ts'
 
 /** Number of records that are copied to other shards together (tracker/swarm/slots/config.ts). */
@@ -59,9 +60,19 @@ function stampPageOf({ hybridPairs, control }: Store, pair: ViewOf<typeof HYBRID
 
 /** Returns all pairs, in the form that `changeHybridPairs` takes. */
 export function exportHybridPairs({ hybridPairs }: Store): Int32Array {
-  return Int32Array.from(
-    hybridPairs.recordsInUse().flatMap((pair) => [...pair.v1InfoHash, ...pair.v2InfoHash]),
-  )
+  const { words } = hybridPairs.region
+  const [from, to] = [HYBRID_PAIR.offsets, EXPORTED_HYBRID_PAIR.offsets]
+  const pairs = new Int32Array(hybridPairs.state.highWater * EXPORTED_HYBRID_PAIR.wordCount)
+  let length = 0
+  // A backup copies all pairs in one step, so this loop allocates nothing.
+  for (let index = 0, end = hybridPairs.state.highWater; index < end; index++) {
+    const pair = hybridPairs.peek(index)
+    if (!hybridPairs.isInUse(pair)) continue
+    copyWords(words, pair.offset + from.v1InfoHash, pairs, length + to.v1InfoHash, INFO_HASH_WORDS)
+    copyWords(words, pair.offset + from.v2InfoHash, pairs, length + to.v2InfoHash, INFO_HASH_WORDS)
+    length += EXPORTED_HYBRID_PAIR.wordCount
+  }
+  return pairs.subarray(0, length)
 }
 
 /** Returns a copy of a page's records with an index below `end`, for other shards. */
