@@ -1,3 +1,5 @@
+// Tests the steps in which a long access list is changed.
+
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
 import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'

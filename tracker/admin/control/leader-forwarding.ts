@@ -147,23 +147,17 @@ export class LeaderForwarder {
     const { store, handlers, audit } = this.options
     const method = Cluster.method.importCompletions
     const handle = handlers.importCompletions as (request: Message) => Promise<Message>
-    const importAt = (part: ImportCompletionsRequest, shard?: number) =>
-      this.callLeader(
-        method,
-        part,
-        from,
-        () => runAudited(audit, from, method, part, () => handle(part)),
-        shard,
-      )
+    const importAt = async (part: ImportCompletionsRequest, shard?: number) => {
+      const handleHere = () => runAudited(audit, from, method, part, () => handle(part))
+      const response = await this.callLeader(method, part, from, handleHere, shard)
+      return create(method.output, response as ImportCompletionsResponse)
+    }
     const routes = new ShardRoutes(store)
-    if (!routes.isSharded) return create(method.output, await importAt(request))
+    if (!routes.isSharded) return await importAt(request)
     assertValidImport(request)
     const total = create(method.output)
     for (const [shard, counts] of Map.groupBy(request.counts, ({ infoHash }) => ownerOf(routes, infoHash))) {
-      const { stored, unstored } = (await importAt(
-        { ...request, counts },
-        shard,
-      )) as ImportCompletionsResponse
+      const { stored, unstored } = await importAt({ ...request, counts }, shard)
       total.stored += stored
       total.unstored += unstored
     }
