@@ -84,8 +84,11 @@ start_stage() {
 
 # Runs the named stages, and up to $1 of the concurrent ones at a time.
 run_stages() {
-  local max_jobs=$1 name
+  local max_jobs=$1 name tier=
   for name in "${@:2}"; do
+    # A later tier would take the CPU time from the gate, whose stages have a shorter limit.
+    [[ ${tier_of[$name]} == "$tier" ]] || wait
+    tier=${tier_of[$name]}
     if [[ $max_jobs -eq 1 || -z ${is_concurrent[$name]:-} ]]; then
       wait
       run_stage "$name"

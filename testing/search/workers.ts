@@ -10,7 +10,7 @@ import { withTimeout } from '@skep/testing/harness/wait.ts'
 import type { WorkerResponse } from '@skep/testing/sim/simulator.ts'
 
 /** A run that takes longer is assumed to hang. */
-const RUN_TIMEOUT_MS = 30 * 60_000
+const RUN_TIMEOUT_MS = 20 * 60_000
 /** Most of a run's allocations are short-lived. */
 const LARGE_YOUNG_GENERATION_FLAG = '--max-semi-space-size=32'
 

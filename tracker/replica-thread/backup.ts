@@ -23,6 +23,7 @@ const MAX_CONCURRENT_BACKUPS = 2
 const BACKUP_IDLE_TIMEOUT_MS = 60_000
 /** A step takes longer than this only before its code is compiled, or if the machine lacks CPU time. */
 const SLOW_STEP_MS = 20
+const MAX_PAUSE_MS = 200
 
 type OpenBackup = {
   readonly fileChunks: AsyncGenerator<Uint8Array, undefined>
@@ -97,7 +98,7 @@ export class BackupStreams {
     }
     // A join needs several turns of this thread, and must not wait for a slow step at each.
     const stepMs = clock.now() - nowMs
-    if (stepMs > SLOW_STEP_MS) await clock.pause(stepMs)
+    if (stepMs > SLOW_STEP_MS) await clock.pause(Math.min(stepMs, MAX_PAUSE_MS))
     const bytes = Math.min(chunk.length, backup.progress === null ? Infinity : bulkPacer.pieceBytesTo())
     // The piece moves to the main thread with its whole buffer, which nothing else may use.
     const isWhole = bytes > Buffer.poolSize && bytes === chunk.buffer.byteLength

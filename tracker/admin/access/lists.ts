@@ -183,7 +183,7 @@ async function commitList(
   // Only the leader can change a list, and it may have committed the same one from its own file.
   if (await changes.isAccessListEqual(file.listId, bytes)) return
   if ((await replica.status()).role !== 'leader')
-    throw new Error('the leader has not applied this list yet, so check that it has the same file')
+    throw new Error("no leader has applied this list yet; if that lasts, check the leader's file and log")
   const changed = await replaceList(changes, file, bytes, log)
   if (changed.kind !== 'done') throw new Error(changed.reason)
 }

@@ -1,12 +1,16 @@
-// Tests the steps in which a long access list is changed.
+// Tests the changes that take several log entries.
 
 import assert from 'node:assert/strict'
 import { test } from 'node:test'
+import { create } from '@bufbuild/protobuf'
+import { Code } from '@connectrpc/connect'
+import { ImportCompletionsRequestSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'
 import { toBytes, toWords } from '../../swarm/records/record.ts'
 import * as access from '../../swarm/table/access.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { createClusterStateEditor } from './changes.ts'
+import { importCompletions, MAX_COUNTS_PER_IMPORT } from './import-completions.ts'
 
 const { ALLOW_LIST, DENY_LIST, INFO_HASHES_PER_STEP } = access
 const LENGTH = access.MAX_INFO_HASHES_PER_ENTRY + 1
@@ -36,5 +40,42 @@ test('a long list is replaced, compared and copied to a shard in short steps', a
 
   const fullSteps = Math.floor(LENGTH / INFO_HASHES_PER_STEP)
   assert.equal([...access.compareAccessList(store, ALLOW_LIST, new Int32Array())].length, fullSteps)
-  assert.equal([...access.changedAccessRecords(store, -1, LENGTH)].length, fullSteps + 1)
+  assert.equal([...access.changedAccessRecords(store, -1, LENGTH)].length, fullSteps / 2 + 1)
+})
+
+/** Returns an editor that refuses one entry, counted from 0. */
+function editorThatRefuses(refused: number) {
+  const { store, apply } = bootstrappedTable(tableLimitsForMemory(16 << 20, false))
+  let count = 0
+  return createClusterStateEditor(store, async (entry) => {
+    if (count++ === refused) return 'refused'
+    apply.apply(entry)
+    return 'committed'
+  })
+}
+
+test('the last call of a passkey import can be repeated after any refusal', async () => {
+  const rowsOf = (name: string) => [{ name, passkey: `passkey-of-${name}`, line: 0 }]
+  // The first call takes two entries.
+  for (const refused of [2, 3]) {
+    const { credentials } = editorThatRefuses(refused)
+    const { importId } = await credentials.importPasskeys({ importId: 0, rows: rowsOf('ada'), isLast: false })
+    const finish = () => credentials.importPasskeys({ importId, rows: rowsOf('bob'), isLast: true })
+    const first = await finish()
+    const { kind, stagedRows } = first.kind === 'refused' ? await finish() : first
+    assert.deepEqual({ kind, stagedRows }, { kind: 'done', stagedRows: 2 })
+  }
+})
+
+test('an import of counts says if only a part was applied', async () => {
+  const counts = Array.from({ length: MAX_COUNTS_PER_IMPORT }, (_, i) => ({
+    infoHash: infoHashes(i, 1),
+    completed: 1,
+  }))
+  const request = create(ImportCompletionsRequestSchema, { counts })
+  await assert.rejects(importCompletions(editorThatRefuses(0), request), { code: Code.Unavailable })
+  await assert.rejects(importCompletions(editorThatRefuses(1), request), {
+    code: Code.DeadlineExceeded,
+    message: /only a part of the change was applied/,
+  })
 })

@@ -23,7 +23,7 @@ import type { Settings } from '../../swarm/table/settings.ts'
 import type { Store } from '../../swarm/table/store.ts'
 import { CredentialManager } from './credentials.ts'
 import { createRestoreFunction } from './restore.ts'
-import type { AdminChangeResult, ProposeEntry, TableEditor } from './table-editor.ts'
+import { type AdminChangeResult, type ProposeEntry, partlyApplied, type TableEditor } from './table-editor.ts'
 
 const NO_HASHES = new Int32Array(0)
 const WORDS_PER_ENTRY = access.MAX_INFO_HASHES_PER_ENTRY * 5
@@ -201,9 +201,7 @@ async function changeInfoHashList(
     if (result.kind === 'done') continue
     // The list is no longer empty, so a repeated `add` leaves it off.
     const advice = operation === 'add' && entries === 0 ? 'repeat it and turn the list on' : 'repeat it'
-    return i === 0
-      ? result
-      : { kind: 'unknown', reason: `only a part of the change was applied, so ${advice}: ${result.reason}` }
+    return i === 0 ? result : partlyApplied(result, advice)
   }
   return { kind: 'done' }
 }

@@ -10,7 +10,7 @@ import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { KEPT_COMPLETIONS_VERSION } from '../../swarm/table/cluster-version.ts'
 import { assertChangeSucceeded } from './errors.ts'
-import type { TableEditor } from './table-editor.ts'
+import { partlyApplied, type TableEditor } from './table-editor.ts'
 
 export const MAX_COUNTS_PER_IMPORT = 4096
 /** Applying that many takes a few milliseconds, also while the index grows. */
@@ -41,9 +41,10 @@ export async function importCompletions(
       throw new ConnectError('a torrent is moving, or its shard is unavailable; try again', Code.Unavailable)
   }
   assertServed()
-  // The import is idempotent, so the client can repeat a call that was applied in part.
-  for (let at = 0; at < counts.length; at += COUNTS_PER_ENTRY)
-    assertChangeSucceeded(await commitEntry(completionsEntry(counts.slice(at, at + COUNTS_PER_ENTRY))))
+  for (let at = 0; at < counts.length; at += COUNTS_PER_ENTRY) {
+    const result = await commitEntry(completionsEntry(counts.slice(at, at + COUNTS_PER_ENTRY)))
+    assertChangeSucceeded(at > 0 && result.kind !== 'done' ? partlyApplied(result, 'repeat it') : result)
+  }
   // The state machine ignores a count once its slot has begun to move.
   assertServed()
   const reader = new SwarmRowReader(store)

@@ -110,6 +110,8 @@ export class LeaderForwarder {
     const routes = new ShardRoutes(store)
     shard ??= servingShardOf(routes, method, message)
     const isForOtherShard = shard !== routes.localShard
+    // The next leader would hand over again.
+    const canRepeat = method !== Cluster.method.transferLeadership
     for (
       const endMs = monotonicMs() + requestTimeoutMs;
       monotonicMs() < endMs;
@@ -120,7 +122,7 @@ export class LeaderForwarder {
         try {
           return await handleHere()
         } catch (error) {
-          if (await this.isLeaderChange(error)) continue
+          if (canRepeat && (await this.isLeaderChange(error))) continue
           throw error
         }
       const target = isForOtherShard ? shard : members.find(({ id }) => id === leaderId)?.address
@@ -133,7 +135,7 @@ export class LeaderForwarder {
       )
       if (bytes === null) continue
       const result = decodeJson(resultSchema, bytes)
-      if ('code' in result && result.isLeaderChanging) continue
+      if ('code' in result && result.isLeaderChanging && canRepeat) continue
       if ('code' in result) throw new ConnectError(result.message, result.code)
       // Shard 0 has already waited for the replicas of the other shards, and those do not store the swarm.
       if (!isForOtherShard) await this.awaitApplied(result.appliedIndex)
@@ -164,7 +166,7 @@ export class LeaderForwarder {
     return total
   }
 
-  /** True if a call has changed nothing, and this replica has given up its leadership or is about to. */
+  /** True if a call may safely be repeated, and this replica has given up its leadership or is about to. */
   private async isLeaderChange(error: unknown): Promise<boolean> {
     if (ConnectError.from(error).code !== Code.Unavailable) return false
     return await this.options.replica.status().then(

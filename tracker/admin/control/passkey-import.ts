@@ -66,8 +66,8 @@ export async function importPasskeyBatch(
   const id = isFirst ? newImportId : importId
   if (isFirst && isLast) return await importInOneEntry(store, commitEntry, id, rows, createdAtSeconds)
   const status = () => passkeyImportStatusOf(store)
-  const stage = (hashed: HashedRows, opens: boolean) =>
-    commitEntry(passkeyImportEntry({ action: 'stage', id, isFirst: opens, ...hashed, createdAtSeconds }))
+  const stage = (hashed: HashedRows, position: { isFirst: boolean; isLast?: boolean }) =>
+    commitEntry(passkeyImportEntry({ action: 'stage', id, ...position, ...hashed, createdAtSeconds }))
   /** Discards this import if it is open, and takes the remaining steps of any. */
   const finish = async (): Promise<AdminChangeResult> => {
     let result: AdminChangeResult = { kind: 'done' }
@@ -79,7 +79,7 @@ export async function importPasskeyBatch(
   // Commit an empty batch to open the import. If this replica does not know a continued import, the same
   // entry fails on a follower and makes a new leader apply all earlier entries.
   if (status().openId !== id) {
-    const opened = await stage({ names: [], hashes: '' }, isFirst)
+    const opened = await stage({ names: [], hashes: '' }, { isFirst })
     if (opened.kind !== 'done') return opened
     if (status().openId !== id) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN
   }
@@ -91,14 +91,13 @@ export async function importPasskeyBatch(
     return { ...checked, reason: `${checked.reason}; nothing was imported` }
   }
   const { hashed, revokedNames } = checked
-  const staged = await stage(hashed, false)
-  if (staged.kind !== 'done') return staged
-  const { stagedRows, stagedUpdates } = status()
+  // The last rows and the commit share an entry, so that a refused call can be repeated.
+  const staged = await stage(hashed, { isFirst: false, isLast })
+  const { stagedRows, stagedUpdates, openId, lastCommittedId } = status()
+  const isCommitted = isLast && lastCommittedId === id
+  if (staged.kind !== 'done' && !isCommitted) return staged
   const progress = { kind: 'done', importId: id, stagedRows, stagedUpdates, revokedNames } as const
-  if (status().openId !== id) return IMPORT_NOT_OPEN
-  if (!isLast) return progress
-  const committed = await commitEntry(passkeyImportEntry({ action: 'commit', id }))
-  if (status().lastCommittedId !== id) return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
+  if (!isCommitted) return openId === id && !isLast ? progress : IMPORT_NOT_OPEN
   if ((await finish()).kind === 'done') return progress
   return {
     kind: 'unknown',

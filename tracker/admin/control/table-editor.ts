@@ -16,6 +16,11 @@ export type AdminChangeResult =
 
 export type AdminChangeFailure = Exclude<AdminChangeResult, { kind: 'done' }>
 
+/** Returns the outcome of a change whose later log entry has failed. */
+export function partlyApplied({ reason }: AdminChangeFailure, advice: string): AdminChangeFailure {
+  return { kind: 'unknown', reason: `only a part of the change was applied, so ${advice}: ${reason}` }
+}
+
 export type ProposeEntry = (entry: Uint8Array) => Promise<ProposalOutcome>
 
 /** The swarm table, and the functions that run changes one at a time and commit them to the Raft log. */

@@ -195,7 +195,8 @@ export function changeAccessList(
  */
 export function* changedAccessRecords({ accessRecords }: Store, since: number, end: number) {
   const { wordCount, offsets } = COPIED_ACCESS_RECORD
-  const changed = new Int32Array(Math.min(end, INFO_HASHES_PER_STEP) * wordCount)
+  // These steps are longer, because each costs a round trip between the shards.
+  const changed = new Int32Array(Math.min(end, 2 * INFO_HASHES_PER_STEP) * wordCount)
   let length = 0
   for (let record = 0; record < end; record++) {
     if (accessRecords.peek(record).configVersion <= since) continue
