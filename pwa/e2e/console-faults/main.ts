@@ -21,6 +21,7 @@ import { PHONE, Testbed } from '../support/testbed.ts'
 const TIMEOUT_MS = 30_000
 /** Once a console shows a fault, it must keep showing it for this long. */
 const HOLD_MS = 6000
+const STATUS_AGE_MS = 3000
 const HEALTHY = /^healthy/i
 /** Failed requests stay in the health for ten seconds. */
 const RECOVERED = /^(healthy|degraded(?!.*not serving))/i
@@ -74,7 +75,13 @@ const SCENARIOS: Record<string, Scenario> = {
     agent: WITHOUT_R0,
   },
   'the leader is partitioned': {
-    inject: () => partition(r0),
+    async inject() {
+      const heal = await partition(r0)
+      // The election is a real outage, which a page may show until its next status.
+      await until('the others have a leader', TIMEOUT_MS, () => servesClients(r1))
+      await sleep(STATUS_AGE_MS)
+      return heal
+    },
     serving: [r1, r2],
     app: WITHOUT_R0,
     agent: WITHOUT_R0,

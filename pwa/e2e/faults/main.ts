@@ -198,7 +198,7 @@ async function startUpload({ page, agent }: Scene): Promise<() => Promise<void>>
 }
 
 function noticeOf(page: Page): Promise<string> {
-  return page.getByRole('banner').getByRole('status').innerText()
+  return page.locator('.connection-state').innerText()
 }
 
 function isServing({ port, agent }: Scene): Promise<boolean> {

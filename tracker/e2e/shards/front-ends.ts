@@ -144,6 +144,8 @@ export async function checkListings(cluster: ShardedCluster): Promise<void> {
 }
 
 export async function checkMulticast(cluster: ShardedCluster): Promise<void> {
+  // A request is dropped if the leader changes meanwhile, as `--prefer-highest` causes after a restart.
+  for (const shard of cluster.shards.values()) await shard.transferLeadershipTo(shard.all.at(-1)!)
   const group = new MulticastGroup(cluster)
   const infoHashes = await newTorrentPerShard(cluster)
   const connected = await group.request({ kind: 'connect', transactionId: 1 })
