@@ -21,6 +21,7 @@ import { PHONE, Testbed } from '../support/testbed.ts'
 const TIMEOUT_MS = 30_000
 /** Once a console shows a fault, it must keep showing it for this long. */
 const HOLD_MS = 6000
+/** How long a page may still show the status from before an election ended. */
 const STATUS_AGE_MS = 3000
 const HEALTHY = /^healthy/i
 /** Failed requests stay in the health for ten seconds. */

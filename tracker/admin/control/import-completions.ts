@@ -13,7 +13,7 @@ import { assertChangeSucceeded } from './errors.ts'
 import { partlyApplied, type TableEditor } from './table-editor.ts'
 
 export const MAX_COUNTS_PER_IMPORT = 4096
-/** Applying that many takes a few milliseconds, also while the index grows. */
+/** A call takes several log entries, because joins wait while one is applied. */
 const COUNTS_PER_ENTRY = 1024
 /** It leaves room for as many new completions, because a scrape response has 31 bits. */
 export const MAX_IMPORTED_COUNT = 1_000_000_000
