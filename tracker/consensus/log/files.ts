@@ -27,8 +27,11 @@ import { FilePresence, type Loss } from './presence.ts'
 
 /** Writing at once would race with an `rm -r` that still runs, or with the copy that follows it. */
 const DELETION_SETTLE_MS = 1000
-/** In a busy log, the check after one write also counts as the check before the next. */
-const CHECK_LIFETIME_MS = 10
+/**
+ * In a busy log, the check after one write also counts as the check before the next, which would cost a tenth
+ * of the tracker's CPU time. The default `--batch-delay` puts up to 90 ms between such writes.
+ */
+export const CHECK_LIFETIME_MS = 100
 
 export interface FileStore extends KeyValueStore {
   readonly isOpen: boolean

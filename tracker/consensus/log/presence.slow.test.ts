@@ -9,6 +9,7 @@ import { describe, type TestContext, test } from 'node:test'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { hasProgram } from '@skep/testing/harness/processes.ts'
 import { until } from '@skep/testing/harness/wait.ts'
+import { CHECK_LIFETIME_MS } from './files.ts'
 import { describeLog, makeEntries, SINGLE_VOTER_CONF_STATE } from './fixtures/log.ts'
 import { levelDbDisk } from './leveldb.ts'
 import type { LogStore } from './log.ts'
@@ -73,8 +74,8 @@ describe('an open log', { concurrency: true }, () => {
       for (const round of ['write', 'flush']) {
         const names = pattern === '.' ? [pattern] : fs.globSync(pattern, { cwd: dir })
         assert.notDeepEqual(names, [])
-        // A directory's time of change can be as coarse as a tick of the kernel.
-        await sleep(20)
+        // A directory's time of change can be as coarse as a tick of the kernel, and a flush trusts a recent check.
+        await sleep(CHECK_LIFETIME_MS + 10)
         for (const name of names) fs.rmSync(join(dir, name), { recursive: true })
         await assert.rejects(round === 'write' ? append(log) : log.flush(), LOST)
         await retryUntil(log)
@@ -92,7 +93,7 @@ describe('an open log', { concurrency: true }, () => {
       await append(log)
       const acknowledged = describeLog(log)
       // A write that follows another at once is checked only afterward.
-      await sleep(20)
+      await sleep(CHECK_LIFETIME_MS + 10)
       if (how === 'in its place') fs.rmSync(dir, { recursive: true })
       for (const name of fs.globSync('**', { cwd: older }))
         if (fs.statSync(join(older, name)).isFile()) {

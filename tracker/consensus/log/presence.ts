@@ -29,23 +29,25 @@ export type ExpectedFiles = {
 
 export class FilePresence {
   private readonly dir: string
+  private readonly directoryPaths: string[]
   private readonly foundCheckpoint = Buffer.alloc(2 * CHECKPOINT_SLOT_BYTES)
   private directory: BigIntStats | undefined
   private lastSeen = new Map<string, BigIntStats>()
   /** The state of the directories when nothing was missing. */
-  private intactStamp = ''
+  private intactStamp: number[] = []
   private checkedAtMs = 0
   private wasReplaced = false
 
   constructor(dir: string) {
     this.dir = dir
+    this.directoryPaths = DIRECTORIES.map((name) => join(dir, name))
   }
 
   /** Takes the directory and the files that are now at the path for the log's own. */
   adopt(): void {
     this.directory = this.stat('.')
     this.lastSeen.clear()
-    this.intactStamp = ''
+    this.intactStamp = []
     this.wasReplaced = false
   }
 
@@ -56,21 +58,21 @@ export class FilePresence {
   findLoss(expected: ExpectedFiles, isThorough: boolean): Loss | null {
     const ageMs = performance.now() - this.checkedAtMs
     const { size: fileCount } = this.lastSeen
-    const directories = DIRECTORIES.map((name) => this.stat(name))
-    const stamp = directories.map((stats) => `${stats?.dev} ${stats?.ino} ${stats?.mtimeNs}`).join()
-    const isPausing =
+    const stamp = this.directoryPaths.flatMap(stampOf)
+    const isPausing = (): boolean =>
       fileCount > MAX_FILES_CHECKED_AT_EACH_CHANGE &&
       ageMs < fileCount * PAUSE_MS_PER_FILE &&
-      this.intactStamp !== '' &&
-      isSameFile(directories[1], this.lastSeen.get('store/'))
-    const isUnchanged = stamp === this.intactStamp && ageMs < MAX_FILE_CHECK_INTERVAL_MS
+      this.intactStamp.length > 0 &&
+      isSameFile(this.stat('store'), this.lastSeen.get('store/'))
+    const isUnchanged =
+      stamp.every((value, i) => value === this.intactStamp[i]) && ageMs < MAX_FILE_CHECK_INTERVAL_MS
     // A copy that is written over the files changes no directory.
     const length = readSync(expected.checkpointFd, this.foundCheckpoint, { position: 0 })
     const isOverwritten = !this.foundCheckpoint.subarray(0, length).equals(expected.checkpoint)
-    if (!isThorough && !isOverwritten && (isUnchanged || isPausing)) return null
+    if (!isThorough && !isOverwritten && (isUnchanged || isPausing())) return null
     this.checkedAtMs = performance.now()
     const loss = this.findLostDirectory(expected) ?? this.findLostFile(expected, isOverwritten)
-    this.intactStamp = loss === null ? stamp : ''
+    this.intactStamp = loss === null ? stamp : []
     this.wasReplaced ||= loss?.kind === 'replaced'
     return loss
   }
@@ -108,6 +110,12 @@ export class FilePresence {
   private stat(name: string): BigIntStats | undefined {
     return statSync(join(this.dir, name), { bigint: true, throwIfNoEntry: false })
   }
+}
+
+/** Changes when an entry of the directory does. It has no bigints, which would cost more than the call. */
+function stampOf(path: string): number[] {
+  const stats = statSync(path, { throwIfNoEntry: false })
+  return stats ? [stats.dev, stats.ino, stats.mtimeMs] : [-1]
 }
 
 function isKeptOpen(name: string): boolean {
