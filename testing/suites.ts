@@ -95,7 +95,7 @@ function main([script = '', name = '', ...args]: string[]): number {
   if (!Object.hasOwn(suites, name)) {
     const isHelp = name === '--help' || name === '-h'
     const problem = name === '' || isHelp ? '' : `unknown suite "${name}"\n`
-    const lines = Object.entries(suites).map(([key, [description]]) => `  ${key.padEnd(13)}${description}`)
+    const lines = Object.entries(suites).map(([key, [description]]) => `  ${key.padEnd(16)}${description}`)
     const print = isHelp ? console.log : console.error
     print(`${problem}Usage: npm run ${script} -- SUITE [OPTIONS]\n\n${lines.join('\n')}`)
     return isHelp ? 0 : 64
