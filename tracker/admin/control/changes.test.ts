@@ -54,16 +54,20 @@ function editorThatRefuses(refused: number) {
   })
 }
 
-test('the last call of a passkey import can be repeated after any refusal', async () => {
-  const rowsOf = (name: string) => [{ name, passkey: `passkey-of-${name}`, line: 0 }]
-  // The first call takes two entries.
-  for (const refused of [2, 3]) {
+test('each call of a passkey import can be repeated after any refusal', async () => {
+  // The first call takes two entries, and each other call one.
+  for (const refused of [0, 1, 2, 3]) {
     const { credentials } = editorThatRefuses(refused)
-    const { importId } = await credentials.importPasskeys({ importId: 0, rows: rowsOf('ada'), isLast: false })
-    const finish = () => credentials.importPasskeys({ importId, rows: rowsOf('bob'), isLast: true })
-    const first = await finish()
-    const { kind, stagedRows } = first.kind === 'refused' ? await finish() : first
-    assert.deepEqual({ kind, stagedRows }, { kind: 'done', stagedRows: 2 })
+    let progress = { importId: 0 }
+    let refusals = 0
+    for (const name of ['ada', 'bob', 'eve']) {
+      const rows = [{ name, passkey: `passkey-of-${name}`, line: 0 }]
+      const batch = { importId: progress.importId, rows, isLast: name === 'eve' }
+      for (progress = await credentials.importPasskeys(batch); progress.kind === 'refused'; refusals++)
+        progress = await credentials.importPasskeys(batch)
+      assert.equal(progress.kind, 'done', progress.reason)
+    }
+    assert.deepEqual({ refusals, stagedRows: progress.stagedRows }, { refusals: 1, stagedRows: 3 })
   }
 })
 

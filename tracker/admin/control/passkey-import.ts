@@ -64,35 +64,35 @@ export async function importPasskeyBatch(
 ): Promise<ImportProgress | AdminChangeFailure> {
   const isFirst = importId === 0
   const id = isFirst ? newImportId : importId
-  if (isFirst && isLast) return await importInOneEntry(store, commitEntry, id, rows, createdAtSeconds)
   const status = () => passkeyImportStatusOf(store)
   const stage = (hashed: HashedRows, position: { isFirst: boolean; isLast?: boolean }) =>
     commitEntry(passkeyImportEntry({ action: 'stage', id, ...position, ...hashed, createdAtSeconds }))
+  const discard = () => commitEntry(passkeyImportEntry({ action: 'discard', id }))
   /** Discards this import if it is open, and takes the remaining steps of any. */
   const finish = async (): Promise<AdminChangeResult> => {
     let result: AdminChangeResult = { kind: 'done' }
     while (result.kind === 'done' && (status().openId === id || status().isFinishing))
-      result = await commitEntry(passkeyImportEntry({ action: 'discard', id }))
+      result = await discard()
     return result
   }
-  if (isFirst) await finish()
-  // Commit an empty batch to open the import. If this replica does not know a continued import, the same
-  // entry fails on a follower and makes a new leader apply all earlier entries.
   if (status().openId !== id) {
-    const opened = await stage({ names: [], hashes: '' }, { isFirst })
-    if (opened.kind !== 'done') return opened
-    if (status().openId !== id) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN
+    // This entry changes nothing, but it fails on a follower and makes a new leader apply all earlier ones.
+    let synced = await (isFirst ? discard() : stage({ names: [], hashes: '' }, { isFirst }))
+    if (synced.kind === 'done' && isFirst) synced = await finish()
+    if (synced.kind !== 'done') return synced
+    if (status().openId !== importId) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN
   }
-  const checked = checkAndHashRows(store, rows, status().stagedUpdates)
+  const checked = checkAndHashRows(store, rows, isFirst ? 0 : status().stagedUpdates)
   if ('kind' in checked) {
     // Only the leader can discard the import. A follower's refusal makes the client resend the batch to it.
     const discarded = await finish()
     if (discarded.kind === 'refused') return discarded
+    if (isFirst && isLast && isSingleRuleChange(rows)) return checked
     return { ...checked, reason: `${checked.reason}; nothing was imported` }
   }
   const { hashed, revokedNames } = checked
-  // The last rows and the commit share an entry, so that a refused call can be repeated.
-  const staged = await stage(hashed, { isFirst: false, isLast })
+  // The entry of the rows also opens or commits the import, so that a refused call can be repeated.
+  const staged = await stage(hashed, { isFirst, isLast })
   const { stagedRows, stagedUpdates, openId, lastCommittedId } = status()
   const isCommitted = isLast && lastCommittedId === id
   if (staged.kind !== 'done' && !isCommitted) return staged
@@ -103,34 +103,6 @@ export async function importPasskeyBatch(
     kind: 'unknown',
     reason: 'the import was committed, but its last changes may take a few seconds more',
   }
-}
-
-/** Opens, stages and commits an import together, so that a failing leader cannot leave it open. */
-async function importInOneEntry(
-  store: Store,
-  commitEntry: CommitEntry,
-  id: number,
-  rows: readonly ImportRow[],
-  createdAtSeconds: number,
-): Promise<ImportProgress | AdminChangeFailure> {
-  // Even with nothing to discard, this fails on a follower and makes a new leader apply all earlier entries.
-  do {
-    const discarded = await commitEntry(passkeyImportEntry({ action: 'discard', id }))
-    if (discarded.kind !== 'done') return discarded
-  } while (passkeyImportStatusOf(store).isFinishing)
-  if (passkeyImportStatusOf(store).openId !== 0) return ANOTHER_IMPORT_IS_OPEN
-  const checked = checkAndHashRows(store, rows, 0)
-  if ('kind' in checked)
-    return isSingleRuleChange(rows)
-      ? checked
-      : { ...checked, reason: `${checked.reason}; nothing was imported` }
-  const { hashed, revokedNames } = checked
-  const committed = await commitEntry(
-    passkeyImportEntry({ action: 'stage', id, isFirst: true, isLast: true, ...hashed, createdAtSeconds }),
-  )
-  const { lastCommittedId, stagedRows, stagedUpdates } = passkeyImportStatusOf(store)
-  if (lastCommittedId === id) return { kind: 'done', importId: id, stagedRows, stagedUpdates, revokedNames }
-  return committed.kind === 'done' ? IMPORT_NOT_OPEN : committed
 }
 
 const ANOTHER_IMPORT_IS_OPEN: AdminChangeFailure = {
