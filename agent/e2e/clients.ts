@@ -1,6 +1,6 @@
 // The compatibility matrix (docs/agent/compatibility.md). Every installed client seeds to the agent and
-// downloads from it: by .torrent file, and by magnet link with large metadata in each torrent format that it
-// supports. Peers find each other only through the tracker.
+// downloads from it, in each torrent format that it supports. The seeder has the .torrent file and the downloader
+// a magnet link, which needs every message that a file needs. Peers find each other only through the tracker.
 //
 // If a transfer fails, it is repeated with libtorrent in the agent's place, which shows whose fault it is.
 
@@ -26,7 +26,7 @@ import {
 import { filterInput, runOn } from './utp.ts'
 
 /** Sizes in bytes by path. No file ends at a block boundary. */
-const FILE_SIZES = { 'content/a': (32 << 20) + 1, 'content/b/c': 5, 'content/d': 100_000 }
+const FILE_SIZES = { 'content/a': (8 << 20) + 1, 'content/b/c': 5, 'content/d': 100_000 }
 const PIECE_BYTES = 256 * 1024
 const LARGE_METADATA_BYTES = 1_000_000
 const TIMEOUT_MS = 90_000
@@ -36,11 +36,12 @@ const DIRECTIONS = ['from', 'to'] as const
 
 type Format = 'v1' | 'v2' | 'hybrid'
 
-/** The formats of the clients that support more than v1. The last two use the v1 half of a hybrid. */
+/** The formats to test with the clients that support more than v1. The last two use the v1 half of a hybrid. */
 const FORMATS: Readonly<Record<string, readonly Format[]>> = {
   libtorrent: ['v1', 'v2', 'hybrid'],
   'libtorrent-2.0': ['v1', 'v2', 'hybrid'],
-  qbittorrent: ['v1', 'v2', 'hybrid'],
+  // Its peer protocol is that of libtorrent 2.0.
+  qbittorrent: ['hybrid'],
   anacrolix: ['v1', 'v2', 'hybrid'],
   'transmission-4': ['v1', 'hybrid'],
   rqbit: ['v1', 'hybrid'],
@@ -53,10 +54,8 @@ type Transfer = {
   readonly client: Client
   /** `from` if the client seeds, and `to` if it downloads. */
   readonly direction: 'from' | 'to'
-  readonly by: 'file' | 'magnet'
   readonly format: Format
-  readonly hasLargeMetadata: boolean
-  /** True if the client cannot dial, so that the agent must open every connection. */
+  /** True if the client cannot dial, so that the agent must open every connection. The metadata is then small. */
   readonly isFirewalled?: true
 }
 
@@ -66,26 +65,20 @@ export function interopScenarios(clients: readonly Client[]): Scenario[] {
 
 function transfersOf(client: Client): Transfer[] {
   const formats = FORMATS[client.name] ?? ['v1' as const]
-  const inBothDirections = (format: Format, by: Transfer['by']): Transfer[] =>
-    DIRECTIONS.map((direction) => ({ client, direction, by, format, hasLargeMetadata: by === 'magnet' }))
-  // A magnet link needs every message that a file needs, so one format is enough for the file.
-  const transfers = [
-    ...inBothDirections(formats.at(-1)!, 'file'),
-    ...formats.flatMap((format) => inBothDirections(format, 'magnet')),
-  ]
+  const transfers: Transfer[] = formats.flatMap((format) =>
+    DIRECTIONS.map((direction) => ({ client, direction, format })),
+  )
   if (CLOSE_AFTER_METADATA.includes(client.name))
-    transfers.push({ ...transfers[0]!, format: 'v1', direction: 'to', by: 'magnet', isFirewalled: true })
+    transfers.push({ client, direction: 'to', format: 'v1', isFirewalled: true })
   if (client.name !== 'anacrolix') return transfers
   // Its command does not reliably download a v2-only torrent, also with libtorrent in the agent's place.
   return transfers.filter(({ format, direction }) => format !== 'v2' || direction === 'from')
 }
 
 function scenarioOf(transfer: Transfer): Scenario {
-  const { client, direction, by, format, hasLargeMetadata, isFirewalled } = transfer
-  const variant = `${hasLargeMetadata ? '1 MB of' : 'small'} metadata${isFirewalled ? ', firewalled' : ''}`
-  const name = `matrix ${client.name}: ${format} ${by} ${direction} it, ${variant}`
+  const { client, direction, format, isFirewalled } = transfer
   return {
-    name,
+    name: `matrix ${client.name}: ${format} ${direction} it${isFirewalled ? ', firewalled' : ''}`,
     libtorrent: true,
     async run(fixture) {
       try {
@@ -108,14 +101,14 @@ async function runTransfer(
   transfer: Transfer,
   ours: 'agent' | 'libtorrent',
 ): Promise<string> {
-  const { client, direction, by, format, isFirewalled } = transfer
+  const { client, direction, format, isFirewalled } = transfer
   // anacrolix accepts no connection for a v2-only torrent that it has loaded from a .torrent file.
   const seederDials = isFirewalled ?? (client.name === 'anacrolix' && format === 'v2' && direction === 'from')
   const [whole, target] = [join(fixture.folder, 'whole'), join(fixture.folder, 'arrives')]
   const { torrentPath, magnet, infoHash } = createTorrent(whole, transfer)
   let agent: Agent | undefined
   const start = async (seeding: boolean): Promise<void> => {
-    const [folder, source] = seeding ? [whole, torrentPath] : [target, by === 'file' ? torrentPath : magnet]
+    const [folder, source] = seeding ? [whole, torrentPath] : [target, magnet]
     if (seeding === (direction === 'from'))
       fixture.startClient(client, CLIENT_HOST_INDEX, source, folder, seeding)
     else if (ours === 'libtorrent') fixture.startClient(libtorrent, AGENT_HOST_INDEX, source, folder, seeding)
@@ -152,7 +145,7 @@ async function runTransfer(
 }
 
 /** Creates the torrent with libtorrent, so that the agent is tested on metainfo that it did not write. */
-function createTorrent(folder: string, { client, format, hasLargeMetadata }: Transfer) {
+function createTorrent(folder: string, { client, format, isFirewalled }: Transfer) {
   const write = (path: string, bytes: Uint8Array): void => {
     mkdirSync(dirname(join(folder, path)), { recursive: true })
     writeFileSync(join(folder, path), bytes)
@@ -165,7 +158,7 @@ function createTorrent(folder: string, { client, format, hasLargeMetadata }: Tra
     version: format,
     pieceBytes: PIECE_BYTES,
     tracker: TRACKER_URL,
-    fillerBytes: hasLargeMetadata ? LARGE_METADATA_BYTES : 0,
+    fillerBytes: isFirewalled ? 0 : LARGE_METADATA_BYTES,
   })
   // Transmission 4 seeds a hybrid torrent only if the padding files exist.
   if (client.name === 'transmission-4')

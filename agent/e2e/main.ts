@@ -7,7 +7,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
 import { installClients } from '@skep/testing/harness/clients/install.ts'
-import { availableClients, CLIENTS } from '@skep/testing/harness/clients/programs.ts'
+import { availableClients } from '@skep/testing/harness/clients/programs.ts'
 import { installPrograms } from '@skep/testing/harness/install.ts'
 import { setUpTestNetwork } from '@skep/testing/harness/network.ts'
 import { onFailure, summarize } from '@skep/testing/harness/scenarios.ts'
@@ -15,24 +15,17 @@ import { enterSuite, print, suiteCommand } from '@skep/testing/harness/suite.ts'
 import { startClientTracker } from '@skep/tracker/harness/client-pairs.ts'
 import { installDante } from './dante.ts'
 import { Fixture } from './fixture.ts'
-import { availableMoreClients, installMoreClients, MORE_CLIENTS } from './more-clients.ts'
+import { availableMoreClients, installMoreClients } from './more-clients.ts'
 import { scenariosWith } from './scenarios.ts'
 
 const HOST_COUNT = 5
-const ALL_SCENARIOS = scenariosWith([...CLIENTS, ...MORE_CLIENTS])
 
 type Options = { install: boolean }
 
 const command = suiteCommand(
   'agent',
   'Test the agent against third-party clients and a real tracker. Needs Linux and root.',
-)
-  .option('--no-install', 'Do not install missing clients.')
-  .option('--list', 'Print the names of all scenarios.')
-  .on('option:list', () => {
-    for (const { name } of ALL_SCENARIOS) print(name)
-    process.exit(0)
-  })
+).option('--no-install', 'Do not install missing clients.')
 
 const { folder, options } = await enterSuite<Options>(command, {
   namespaces: 'required',

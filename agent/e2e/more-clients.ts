@@ -41,7 +41,7 @@ function cachedClient<T>(
   }
 }
 
-export const MORE_CLIENTS = [
+const MORE_CLIENTS = [
   cachedClient('libtorrent-2.0', () => installLibtorrent(LIBTORRENT_2_0_VERSION), libtorrentCommand),
   cachedClient('transmission-4', unpackTransmission4, (task, program) => [
     ...program,

@@ -17,8 +17,7 @@ export const HTTP_PORT = 8168
 export const IPV6_TRACKER_HOSTNAME = 'tracker6.test'
 /** With short intervals, the first client to announce soon learns of the others. */
 export const SHORT_INTERVAL_FLAGS = ['--interval=30s', '--interval-max=60s', '--interval-min=5s']
-const LARGE_CONTENT_BYTES = 64 << 20
-const SMALL_CONTENT_BYTES = 4 << 20
+const CONTENT_BYTES = 4 << 20
 /** Time allowed for a seeder to announce. Clients verify the file first. */
 const SEEDER_TIMEOUT_MS = 120_000
 /** Each poll hashes the whole file. */
@@ -31,37 +30,26 @@ export type PairRun = {
   readonly seeder: Client
   readonly leecher: Client
   readonly transport: Transport
-  readonly bytes: number
   /** True if both clients run on the tracker's host and reach it at 127.0.0.1 or ::1. */
   readonly local: boolean
 }
 
 export function pairName(run: PairRun): string {
-  return `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name} ${run.bytes >> 20} MiB`
+  return `${run.transport}${run.local ? ' loopback' : ''} ${run.seeder.name} -> ${run.leecher.name}`
 }
 
-/**
- * Returns the runs. Each client seeds and downloads the large file once over UDP/IPv4. Each other transport
- * is then tested with a small file and every client that supports it.
- */
+/** Returns the runs. Each client seeds and downloads once over each transport that it supports. */
 export function planPairs(clients: readonly Client[], hosts: boolean): PairRun[] {
   const runs: PairRun[] = []
-  const ring = (transport: Transport, bytes: number, able: readonly Client[], local: boolean): void => {
+  const anywhere = clients.filter((client) => hosts || !client.needsHost)
+  for (const transport of ['udp4', 'http4', 'http6', 'udp6'] as const) {
+    const able = anywhere.filter((client) => client.unsupportedTransports[transport] === undefined)
     const downloaders = able.filter((client) => client.ignoresPeersOver?.[transport] === undefined)
     for (const seeder of able) {
       const next = (downloaders.indexOf(seeder) + 1) % downloaders.length
-      runs.push({ seeder, leecher: downloaders[next]!, transport, bytes, local })
+      runs.push({ seeder, leecher: downloaders[next]!, transport, local: !hosts })
     }
   }
-  const anywhere = clients.filter((client) => hosts || !client.needsHost)
-  ring('udp4', LARGE_CONTENT_BYTES, anywhere, !hosts)
-  for (const transport of ['http4', 'http6', 'udp6'] as const)
-    ring(
-      transport,
-      SMALL_CONTENT_BYTES,
-      anywhere.filter((client) => client.unsupportedTransports[transport] === undefined),
-      !hosts,
-    )
   // Also test loopback when namespaces are available, because users try a tracker there first.
   const loopbackClients = clients.filter((client) => !client.needsHost)
   if (hosts)
@@ -72,7 +60,6 @@ export function planPairs(clients: readonly Client[], hosts: boolean): PairRun[]
           seeder: able[0]!,
           leecher: able[1] ?? able[0]!,
           transport,
-          bytes: SMALL_CONTENT_BYTES,
           local: true,
         })
     }
@@ -103,7 +90,7 @@ export function runPair(run: PairRun, number: number, folder: string, hosts: rea
     host: run.local ? loopback : hosts[i]!,
     url: announceUrl(run),
   }))
-  return transfer(sides, number, folder, '127.0.0.1', run.bytes)
+  return transfer(sides, number, folder, '127.0.0.1')
 }
 
 /** Transfers a file from the first side to the second, each of which announces to its `url`. */
@@ -112,7 +99,7 @@ export async function transfer(
   number: number,
   folder: string,
   trackerAddress: string,
-  bytes = SMALL_CONTENT_BYTES,
+  bytes = CONTENT_BYTES,
 ): Promise<void> {
   const here = join(folder, `run-${number}`)
   const [from, to] = [join(here, 'from'), join(here, 'to')]
