@@ -10,7 +10,7 @@ import { bootstrapDebian, unpackDebianPackages } from '@skep/testing/tools/packa
 import { ARCHITECTURES } from '../../../tools/release/names.ts'
 import { installLockedPackages } from '../../../tools/release/platform.ts'
 import { ROOT } from '../../../tools/release/version.ts'
-import { writeBaseImage } from '../release/base-image.ts'
+import { writeBaseImage } from './base-image.ts'
 
 export const TIMEOUT_MS = 900_000
 

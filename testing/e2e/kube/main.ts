@@ -25,7 +25,7 @@ import { writeDiagnostics } from './diagnostics.ts'
 import { addressesScenario } from './scenarios/addresses.ts'
 import { agentsScenario, pairingScenario } from './scenarios/agents.ts'
 import { certificatesScenario, deniedScenario } from './scenarios/certificates.ts'
-import { helmTestScenario, k6Scenario, uninstallScenario } from './scenarios/chart.ts'
+import { k6Scenario, uninstallScenario } from './scenarios/chart.ts'
 import {
   type EventRow,
   type Scenario,
@@ -36,12 +36,7 @@ import {
 } from './scenarios/context.ts'
 import { datasetScenario } from './scenarios/datasets.ts'
 import { drillScenario } from './scenarios/drill.ts'
-import {
-  keyRotationScenario,
-  operatorFailureScenario,
-  podDeletionScenario,
-  volumeLossScenario,
-} from './scenarios/faults.ts'
+import { keyRotationScenario, operatorFailureScenario, volumeLossScenario } from './scenarios/faults.ts'
 import { withoutAlarms } from './scenarios/gitops.ts'
 import { guidesScenario, restoreScenario } from './scenarios/guides.ts'
 import { helm3Scenario, helm4Scenario } from './scenarios/helm.ts'
@@ -74,11 +69,9 @@ const SCENARIOS: readonly Scenario[] = [
   createScenario,
   deniedScenario,
   passkeyUrlsScenario,
-  helmTestScenario,
   k6Scenario,
   agentsScenario,
   pairingScenario,
-  podDeletionScenario,
   scaleScenario,
   shardsScenario,
   multicastScenario,

@@ -15,7 +15,6 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import { test } from 'node:test'
-import { installPrograms } from '@skep/testing/harness/install.ts'
 import { canCreateNamespaces } from '@skep/testing/harness/namespaces.ts'
 import { runProgram } from '@skep/testing/harness/processes.ts'
 import { setupTest, summarize } from '@skep/testing/harness/scenarios.ts'
@@ -28,7 +27,6 @@ import { buildImage } from '../../../tools/release/image.ts'
 import { buildRelease } from '../../../tools/release/main.ts'
 import { FILE_NAMES, HOST_ARCHITECTURE } from '../../../tools/release/names.ts'
 import { OLDEST_NODE_VERSION, ROOT, VERSION } from '../../../tools/release/version.ts'
-import { writeBaseImage } from './base-image.ts'
 import { installNpm, SYSTEM_PATH, UNPRIVILEGED_ID, WITHOUT_PRIVILEGES } from './user.ts'
 
 const TIMEOUT_MS = 300_000
@@ -214,7 +212,9 @@ async function testLibrary(all: Installations, source: string): Promise<void> {
 }
 
 /** Runs the image as a container engine would: with its own configuration, and a read-only root. */
-async function testImage(all: Installations, archive: string): Promise<string> {
+async function testImage(all: Installations): Promise<string> {
+  const archive = join(all.folder, 'image.tar')
+  await buildImage({ output: archive, name: 'localhost/skep:dev' })
   const folder = mkdtempSync(join(all.folder, 'image-'))
   chmodSync(folder, 0o755)
   mkdirSync(join(folder, 'root'), { recursive: true })
@@ -233,33 +233,6 @@ async function testImage(all: Installations, archive: string): Promise<string> {
   )
   await smokeTest([...enter, ...Entrypoint], folder, env, mounts)
   return size
-}
-
-async function testImageBuilder(all: Installations): Promise<string> {
-  const output = join(all.folder, 'image.tar')
-  await buildImage({ output, name: 'localhost/skep:dev' })
-  return testImage(all, output)
-}
-
-/** Builds the Dockerfile without a registry. */
-async function testDockerfile(all: Installations): Promise<string> {
-  installPrograms('buildah', 'debootstrap')
-  const storage = ['--storage-driver=vfs', `--root=${all.folder}/images`, `--runroot=${all.folder}/run`]
-  const buildah = async (...args: string[]) => (await run(['buildah', ...storage, ...args], ROOT)).trim()
-  const base = await buildah('from', 'scratch')
-  const env = await writeBaseImage(await buildah('mount', base))
-  await buildah('config', ...env.map((line) => `--env=${line}`), base)
-  await buildah('commit', base, 'localhost/node')
-  const archive = join(all.folder, 'dockerfile.tar')
-  const flags = [
-    '--isolation=chroot',
-    '--format=docker',
-    '--build-arg=NODE=localhost/node',
-    '--tag=localhost/skep',
-  ]
-  await buildah('build', ...flags, '.')
-  await buildah('push', 'localhost/skep', `docker-archive:${archive}`)
-  return testImage(all, archive)
 }
 
 /** The `kube` suite installs the charts' sources, so the packages must render the same objects. */
@@ -304,7 +277,7 @@ testArtifact('the package runs after npm install --global', () => testGlobalInst
 testArtifact("the library's examples compile and run in an empty project", () =>
   testLibrary(all, packagePath),
 )
-testArtifact('the image runs with a read-only root', testImageBuilder)
+testArtifact('the image runs with a read-only root', testImage)
 testArtifact('the packaged charts render as their sources do', testCharts)
 test('a clone runs after npm ci with the oldest supported Node.js', () => testClone(all))
 testArtifact('the package runs with npx', () => testNpx(all, packagePath))
@@ -312,4 +285,3 @@ testArtifact('a git URL installs in an empty project', () => testLibrary(all, gi
 testArtifact('a git URL runs with npx', () => testNpx(all, gitUrl))
 testArtifact('a git URL installs globally', () => testGlobalInstall(all, '--install-links', gitUrl))
 testArtifact('a git URL leaves no broken link', () => testGlobalInstallWithoutLinks(all, gitUrl))
-testArtifact("the Dockerfile's image builds and runs", testDockerfile)

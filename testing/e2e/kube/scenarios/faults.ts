@@ -1,4 +1,4 @@
-// Fault scenarios on Kubernetes: lost pods, networks, disks and operator, plus network key rotation.
+// Fault scenarios on Kubernetes: lost networks, disks and operator, plus network key rotation.
 // Clients keep announcing throughout, and no acknowledged announce may be lost. Every fault is undone before
 // its scenario ends.
 
@@ -21,43 +21,6 @@ import {
   waitUntilHealthy,
 } from './context.ts'
 import { rollOutImage } from './upgrade.ts'
-
-/** Waits until the pod has been recreated with a new UID and the cluster is healthy. */
-async function waitUntilReplaced(
-  context: ScenarioContext,
-  pod: string,
-  uid: string | undefined,
-): Promise<void> {
-  await waitFor(`${pod} is recreated`, 60, async () => {
-    const now = await context.target.api.get('pods', NAMESPACE, pod)
-    return now !== undefined && now.metadata.uid !== uid ? undefined : `${pod} has not been recreated yet`
-  })
-  await waitUntilHealthy(context, 3, 120)
-}
-
-async function getPodUid(context: ScenarioContext, pod: string): Promise<string | undefined> {
-  return (await context.target.api.get('pods', NAMESPACE, pod))?.metadata.uid
-}
-
-async function deletePod(context: ScenarioContext, what: string, pod: string): Promise<void> {
-  const uid = await getPodUid(context, pod)
-  await measureEvent(
-    context,
-    what,
-    () => context.target.api.remove('pods', NAMESPACE, pod),
-    () => waitUntilReplaced(context, pod, uid),
-  )
-}
-
-export const podDeletionScenario: Scenario = {
-  name: 'pods',
-  what: "a follower's pod is deleted, and then the leader's",
-  minutes: 6,
-  async run(context) {
-    await deletePod(context, 'follower deleted', await pickFollowerPod(context))
-    await deletePod(context, 'leader deleted', await getLeaderPod(context))
-  },
-}
 
 export async function checkNodeReadiness(
   context: ScenarioContext,

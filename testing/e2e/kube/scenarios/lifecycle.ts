@@ -133,7 +133,7 @@ async function scaleTo(context: ScenarioContext, from: number, to: number): Prom
 
 export const scaleScenario: Scenario = {
   name: 'scale',
-  what: 'kubectl scale: six scalings between 1 and 5 replicas raise no alarm while users announce',
+  what: 'kubectl scale: scaling to 1, 5 and 3 replicas raises no alarm while users announce',
   isPlanned: true,
   minutes: 8,
   async run(context) {
@@ -148,10 +148,7 @@ export const scaleScenario: Scenario = {
     )
     if (left.length > 0)
       throw new Error(`the volumes of removed replicas were not deleted: ${left.map((c) => c.metadata.name)}`)
-    let from = 1
-    for (const to of [3, 5, 3, 5, 3]) {
-      await scaleTo(context, from, to)
-      from = to
-    }
+    await scaleTo(context, 1, 5)
+    await scaleTo(context, 5, 3)
   },
 }

@@ -4,7 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { chmodSync, cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { bootstrapDebian } from '@skep/testing/tools/packages.ts'
-import { installNpm, SYSTEM_PATH } from './user.ts'
+import { installNpm, SYSTEM_PATH } from '../release/user.ts'
 
 /** Fills `root` with Debian and this Node.js and npm. Returns the image's environment as NAME=VALUE. */
 export async function writeBaseImage(root: string): Promise<string[]> {
