@@ -66,7 +66,7 @@ export function keysToReconcile(
 
 function serializeWatchedMetadata({ metadata, status }: KubeObject): string {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
-  const watchedStatus = [status?.infoHash, status?.clusterID, status?.usesPasskeys, status?.replicas === 0]
+  const watchedStatus = [status?.infoHash, status?.clusterID, status?.usesPasskeys, status?.replicas]
   return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp, watchedStatus])
 }
 
