@@ -70,6 +70,8 @@ const TABLE_HEADER = [
 ]
 
 const { folder, options } = await enterSuite<Options>(command, { namespaces: 'required' })
+// V8 enlarges its young generation the longer a flood lasts, which would count as memory that the peers hold.
+process.env.NODE_OPTIONS = '--max-semi-space-size=8'
 makeNetwork()
 const ours = skepClient({ name: 'skep' })
 const tracker = await openTracker(BENCH_ADDRESS)
