@@ -7,7 +7,7 @@ import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { connect as connectTls, createSecureContext } from 'node:tls'
 import { hashFromNumber, UdpClient } from '@skep/testing/harness/udp-client.ts'
-import { withTimeout } from '@skep/testing/harness/wait.ts'
+import { until, withTimeout } from '@skep/testing/harness/wait.ts'
 import { WebSocket } from 'ws'
 import type { Replica } from '../../harness/cluster/replicas.ts'
 
@@ -45,12 +45,16 @@ export const PROTOCOLS: Record<string, Protocol> = {
   control: { connectionCount: 48, open: oneConnectionPerRequest('controlPort', false, addPasskeyRequest) },
 }
 
+/** The handshakes alone take a slow machine several seconds under the CPU limit. */
+const RECONNECT_TIMEOUT_MS = 30_000
+
 /** Runs the clients of a protocol until it is disposed. */
 export class Load implements AsyncDisposable {
   /** The time of each success, from `performance.now()`. */
   private readonly successTimes: number[] = []
   private readonly connections = new Set<Connection>()
   private readonly loops: Promise<void>[]
+  private openedCount = 0
   private isStopped = false
 
   constructor(protocol: Protocol, target: Target) {
@@ -64,16 +68,22 @@ export class Load implements AsyncDisposable {
     )
   }
 
-  /** Closes all connections. Their clients reconnect at once. */
-  disconnect(): void {
-    for (const connection of this.connections) connection.close()
-    this.connections.clear()
+  /** Closes all connections, and resolves when their clients have opened as many new ones. */
+  async reconnect(): Promise<void> {
+    const wantedCount = this.openedCount + this.connections.size
+    this.disconnect()
+    await until('the clients have reconnected', RECONNECT_TIMEOUT_MS, () => this.openedCount >= wantedCount)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.isStopped = true
     this.disconnect()
     await Promise.all(this.loops)
+  }
+
+  private disconnect(): void {
+    for (const connection of this.connections) connection.close()
+    this.connections.clear()
   }
 
   private async run({ open, clientsPerConnection = 1 }: Protocol, target: Target, n: number): Promise<void> {
@@ -83,6 +93,7 @@ export class Load implements AsyncDisposable {
       const closed = Promise.withResolvers<false>()
       const tracked = { ...connection, close: () => closed.resolve(false) }
       this.connections.add(tracked)
+      this.openedCount++
       const runClient = async (client: number): Promise<void> => {
         while (this.connections.has(tracked) && !this.isStopped)
           if (await connection.change(client)) this.successTimes.push(performance.now())

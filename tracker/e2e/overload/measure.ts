@@ -31,7 +31,7 @@ const TRIGGERS: Record<string, Trigger> = {
     // The last delayed write can begin at the end of the fault.
     await sleep(fault.durationMs + fault.delayMs)
   },
-  'all clients reconnect': async ({ load }) => load.disconnect(),
+  'all clients reconnect': ({ load }) => load.reconnect(),
   'an election': async ({ cluster }) => pause(await cluster.waitForLeader()),
   'a pause': ({ replica }) => pause(replica),
 }
