@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { createCertificateAuthority } from '@skep/runtime/tls/certificate-authority.ts'
 import type { Tree } from '@skep/testing/harness/release.ts'
+import { until } from '@skep/testing/harness/wait.ts'
 import { type Replica, Replicas } from '../../harness/cluster/replicas.ts'
 import { Load, type Protocol } from './clients.ts'
 import { CpuLimit } from './cpu-limit.ts'
@@ -63,6 +64,8 @@ export async function measureRecoveries(
   using limit = new CpuLimit(replica.program.pid, CORES)
   // V8 compiles more code at certain numbers of requests, so the runs begin their faults at different times.
   await sleep((4 + (run % START_TIME_COUNT)) * WINDOW_MS)
+  // Under the limit, a slow machine spends its first seconds on starting and compiling the TLS workers.
+  await until('requests succeed', 60_000, () => load.rateOf(performance.now() - WINDOW_MS, WINDOW_MS) > 0)
   assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
   const recoveries: Recovery[] = []
   for (const [fault, trigger] of Object.entries(TRIGGERS)) {
