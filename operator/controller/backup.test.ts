@@ -114,7 +114,13 @@ test('a one-time backup creates a claim and a Job once the cluster exists, and r
 
 test('a scheduled backup creates a CronJob, updates it when the cluster is resized, and reports why a run failed', async () => {
   const w = createTestContext()
-  createDemoCluster(w, {}, { clusterID: 'c', replicas: 3 })
+  // One pod is being replaced.
+  createDemoCluster(w, {}, { clusterID: 'c', replicas: 2 })
+  const [metadata, spec] = [
+    { name: 'demo', namespace: 'ns' },
+    { replicas: 3, template: {} },
+  ]
+  const set = w.apiServer.create({ apiVersion: 'apps/v1', kind: 'StatefulSet', metadata, spec })
   createTrackerBackup(w, { schedule: '0 3 * * *', storage: { claimName: 'disk' } })
   await reconcileBackup(w, 'ns', 'b')
   const cron = (): string => JSON.stringify(w.apiServer.get('CronJob', 'ns', 'b-backup')!.spec)
@@ -123,9 +129,7 @@ test('a scheduled backup creates a CronJob, updates it when the cluster is resiz
   const writes = w.writeAndEventLog.length
   await reconcileBackup(w, 'ns', 'b')
   assert.equal(w.writeAndEventLog.length, writes, 'a reconcile of an unchanged TrackerBackup writes nothing')
-  w.apiServer.updateObject(w.apiServer.get('TrackerCluster', 'ns', 'demo')!, {
-    status: { clusterID: 'c', replicas: 5 },
-  })
+  w.apiServer.updateObject(set, { spec: { ...spec, replicas: 5 } })
   await reconcileBackup(w, 'ns', 'b')
   assert.match(cron(), /demo-4\.demo-replicas/)
   w.apiServer.create({

@@ -154,12 +154,13 @@ async function applyBackupClaimAndJob(
   if (volume !== null) await applyBackupClaim(api, withUserMetadata(volume, cluster.spec))
   // Create no backup Job before the cluster has bootstrapped, because the Job would fail.
   if (cluster.status?.clusterID === undefined) return
-  const size = cluster.status.replicas || 1
   const s = withSpecDefaults(cluster.spec, operatorVersion)
-  const set = api.getCached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
+  const cachedSet = api.getCached('StatefulSet', cluster.metadata.namespace, cluster.metadata.name)
+  const set = cachedSet && toObservedStatefulSet(cachedSet)
+  const size = set?.replicasWhenNotHibernated ?? 1
   // Take the TLS mode from the StatefulSet, not from the spec: if TLS is requested but not yet rolled out,
   // the backup would wait for a missing certificate.
-  const plain = set === null || toObservedStatefulSet(set).clientTlsMode === 'off'
+  const plain = set === null || set.clientTlsMode === 'off'
   const effective = plain ? { ...s, tls: { ...s.tls, mode: 'off' as const } } : s
   const source = isHibernated(cluster) ? { ...backup, spec: { ...backup.spec, suspend: true } } : backup
   const run = withHashAnnotation(withUserMetadata(buildBackupJobOrCronJob(source, effective, size), s))

@@ -28,7 +28,7 @@ test('a change to the spec or metadata triggers a reconcile, and a status change
     keysToReconcile('TrackerCluster', { type, object }, fingerprints)
   assert.deepEqual(woken(fakeTrackerCluster()), ['TrackerCluster/ns/demo'])
   assert.deepEqual(woken(fakeTrackerCluster({ resourceVersion: '2' })), [])
-  assert.deepEqual(woken({ ...fakeTrackerCluster(), status: { readyReplicas: 3 } }), [])
+  assert.deepEqual(woken({ ...fakeTrackerCluster(), status: { replicas: 3 } }), [])
   for (const change of [
     { generation: 2 },
     { generation: 2, annotations: { 'skep.dev/restart': '1' } },
@@ -67,14 +67,10 @@ test('a deleted policy triggers a reconcile of its cluster, and a cluster trigge
   )
 })
 
-test('each new size of a cluster triggers its backups, whose Jobs list the replicas', () => {
-  const fingerprints = new Map<string, string>()
-  for (const replicas of [3, 5, 3, 0]) {
-    const change = { type: 'put', object: { ...fakeTrackerCluster(), status: { replicas } } } as const
-    assert.ok(
-      keysToReconcile('TrackerCluster', change, fingerprints, () => ['b']).includes('TrackerBackup/ns/b'),
-    )
-  }
+test("a cluster's StatefulSet also triggers the backups, whose Jobs list its replicas", () => {
+  const object = { ...fakePodWithLabels({ 'skep.dev/cluster': 'demo' }), kind: 'StatefulSet' }
+  const keys = keysToReconcile('StatefulSet', { type: 'put', object }, new Map(), () => ['b'])
+  assert.deepEqual(keys, ['TrackerCluster/ns/demo', 'TrackerBackup/ns/b'])
 })
 
 test('a change to an owned object triggers a reconcile of its owner', () => {

@@ -61,12 +61,18 @@ export function keysToReconcile(
   const cluster = labels[CLUSTER_NAME_LABEL]
   const backup = labels[BACKUP_NAME_LABEL]
   if (backup !== undefined) return [queueKeyOf('TrackerBackup', namespace, backup)]
-  return cluster === undefined ? [] : [queueKeyOf('TrackerCluster', namespace, cluster)]
+  if (cluster === undefined) return []
+  // A backup takes the number of replicas and their TLS mode from the StatefulSet.
+  const backups = kind === 'StatefulSet' ? namesIn(namespace, 'TrackerBackup') : []
+  return [
+    queueKeyOf('TrackerCluster', namespace, cluster),
+    ...backups.map((one) => queueKeyOf('TrackerBackup', namespace, one)),
+  ]
 }
 
 function serializeWatchedMetadata({ metadata, status }: KubeObject): string {
   const { uid, generation, annotations, finalizers, deletionTimestamp } = metadata
-  const watchedStatus = [status?.infoHash, status?.clusterID, status?.usesPasskeys, status?.replicas]
+  const watchedStatus = [status?.infoHash, status?.clusterID, status?.usesPasskeys, status?.replicas === 0]
   return JSON.stringify([uid, generation, annotations, finalizers, deletionTimestamp, watchedStatus])
 }
 
