@@ -77,7 +77,7 @@ export async function importPasskeyBatch(
   }
   if (status().openId !== id) {
     // This entry changes nothing, but it fails on a follower and makes a new leader apply all earlier ones.
-    let synced = await (isFirst ? discard() : stage({ names: [], hashes: '' }, { isFirst }))
+    let synced = await (isFirst ? discard() : stage({ names: [], hashes: '' }, { isFirst: false }))
     if (synced.kind === 'done' && isFirst) synced = await finish()
     if (synced.kind !== 'done') return synced
     if (status().openId !== importId) return isFirst ? ANOTHER_IMPORT_IS_OPEN : IMPORT_NOT_OPEN

@@ -28,8 +28,9 @@ import { FilePresence, type Loss } from './presence.ts'
 /** Writing at once would race with an `rm -r` that still runs, or with the copy that follows it. */
 const DELETION_SETTLE_MS = 1000
 /**
- * In a busy log, the check after one write also counts as the check before the next, which would cost a tenth
- * of the tracker's CPU time. The default `--batch-delay` puts up to 90 ms between such writes.
+ * A write this soon after a check is checked only afterward, which saves a tenth of a busy tracker's CPU time.
+ * The default `--batch-delay` puts up to 90 ms between writes. Such a write can reach a copy that was just
+ * written over the files, but only one with the same write-ahead log, whose name changes at each start.
  */
 export const CHECK_LIFETIME_MS = 100
 
