@@ -71,7 +71,7 @@ const TABLE_HEADER = [
 
 const { folder, options } = await enterSuite<Options>(command, { namespaces: 'required' })
 // V8 enlarges its young generation the longer a flood lasts, which would count as memory that the peers hold.
-process.env.NODE_OPTIONS = '--max-semi-space-size=8'
+process.env.NODE_OPTIONS = `${process.env.NODE_OPTIONS ?? ''} --max-semi-space-size=8`
 makeNetwork()
 const ours = skepClient({ name: 'skep' })
 const tracker = await openTracker(BENCH_ADDRESS)

@@ -25,7 +25,7 @@ import { writeDiagnostics } from './diagnostics.ts'
 import { addressesScenario } from './scenarios/addresses.ts'
 import { agentsScenario, pairingScenario } from './scenarios/agents.ts'
 import { certificatesScenario, deniedScenario } from './scenarios/certificates.ts'
-import { k6Scenario, uninstallScenario } from './scenarios/chart.ts'
+import { helmTestScenario, k6Scenario, uninstallScenario } from './scenarios/chart.ts'
 import {
   type EventRow,
   type Scenario,
@@ -69,6 +69,7 @@ const SCENARIOS: readonly Scenario[] = [
   createScenario,
   deniedScenario,
   passkeyUrlsScenario,
+  helmTestScenario,
   k6Scenario,
   agentsScenario,
   pairingScenario,

@@ -62,10 +62,11 @@ export async function measureRecoveries(
   // Code that V8 has not optimized yet would make the first rate too low.
   await sleep(WINDOW_MS)
   using limit = new CpuLimit(replica.program.pid, CORES)
-  // V8 compiles more code at certain numbers of requests, so the runs begin their faults at different times.
-  await sleep((4 + (run % START_TIME_COUNT)) * WINDOW_MS)
+  await sleep(2 * WINDOW_MS)
   // Under the limit, a slow machine spends its first seconds on starting and compiling the TLS workers.
   await until('requests succeed', 60_000, () => load.rateOf(performance.now() - WINDOW_MS, WINDOW_MS) > 0)
+  // V8 compiles more code at certain numbers of requests, so the runs begin their faults at different times.
+  await sleep((2 + (run % START_TIME_COUNT)) * WINDOW_MS)
   assert.ok(limit.throttledShare() > 0.5, 'the clients do not saturate the replica')
   const recoveries: Recovery[] = []
   for (const [fault, trigger] of Object.entries(TRIGGERS)) {

@@ -27,10 +27,18 @@ export async function runOrThrow(
   return done.out
 }
 
-async function runHelmTest({ target }: ScenarioContext): Promise<void> {
-  const args = ['test', RELEASE_NAME, '--namespace', NAMESPACE, '--timeout', '180s']
-  const out = await runOrThrow('helm test', target.helm(args, { timeoutMs: scaledTimeout(200_000) }))
-  if (!/Phase:\s+Succeeded/.test(out)) throw new Error(`helm test did not succeed: ${out.slice(-500)}`)
+export const helmTestScenario: Scenario = {
+  name: 'test',
+  what: 'helm test announces over UDP and HTTP from inside the cluster',
+  minutes: 4,
+  async run(context) {
+    const args = ['test', RELEASE_NAME, '--namespace', NAMESPACE, '--timeout', '180s']
+    const out = await runOrThrow(
+      'helm test',
+      context.target.helm(args, { timeoutMs: scaledTimeout(200_000) }),
+    )
+    if (!/Phase:\s+Succeeded/.test(out)) throw new Error(`helm test did not succeed: ${out.slice(-500)}`)
+  },
 }
 
 export const K6_IMAGE = 'localhost/k6:1'
@@ -48,14 +56,14 @@ export async function loadK6Image(context: ScenarioContext): Promise<void> {
 
 export const k6Scenario: Scenario = {
   name: 'k6',
-  what: "helm test announces from inside the cluster, and the chart's k6 Job passes its thresholds",
+  what: "the chart's k6 Job passes its thresholds",
   needsTestCluster: true,
   minutes: 5,
   async run(context) {
     await loadK6Image(context)
     const values = `tests.k6.enabled=true,tests.k6.image=${K6_IMAGE},tests.k6.seconds=10,tests.k6.rate=500`
     await runHelm(context, 'upgrade', RELEASE_NAME, CHART_PATH, '--reuse-values', '--set', values)
-    await runHelmTest(context).finally(async () => {
+    await helmTestScenario.run(context).finally(async () => {
       const logs = ['-n', NAMESPACE, 'logs', `job/${CLUSTER_NAME}-k6`, '-c', 'k6']
       for (const line of (await context.target.kubectl(logs)).out.split('\n'))
         if (/tracker_(answered|loss|violations|announce_p99)\./.test(line)) context.print(`  ${line.trim()}`)
