@@ -1,6 +1,6 @@
 // The compatibility matrix (docs/agent/compatibility.md). Every installed client seeds to the agent and
-// downloads from it, in each torrent format that it supports. The seeder has the .torrent file and the downloader
-// a magnet link, which needs every message that a file needs. Peers find each other only through the tracker.
+// downloads from it, in each torrent format that it supports. The downloader gets a magnet link, which needs
+// every message that a .torrent file needs. Peers find each other only through the tracker.
 //
 // If a transfer fails, it is repeated with libtorrent in the agent's place, which shows whose fault it is.
 
@@ -36,7 +36,7 @@ const DIRECTIONS = ['from', 'to'] as const
 
 type Format = 'v1' | 'v2' | 'hybrid'
 
-/** The formats to test with the clients that support more than v1. The last two use the v1 half of a hybrid. */
+/** The formats of the clients that are not tested with v1 alone. The last two use the v1 half of a hybrid. */
 const FORMATS: Readonly<Record<string, readonly Format[]>> = {
   libtorrent: ['v1', 'v2', 'hybrid'],
   'libtorrent-2.0': ['v1', 'v2', 'hybrid'],
@@ -55,7 +55,7 @@ type Transfer = {
   /** `from` if the client seeds, and `to` if it downloads. */
   readonly direction: 'from' | 'to'
   readonly format: Format
-  /** True if the client cannot dial, so that the agent must open every connection. The metadata is then small. */
+  /** True if the client cannot dial, so that the agent must open every connection. Its metadata is small. */
   readonly isFirewalled?: true
 }
 

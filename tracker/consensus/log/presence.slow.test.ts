@@ -74,7 +74,7 @@ describe('an open log', { concurrency: true }, () => {
       for (const round of ['write', 'flush']) {
         const names = pattern === '.' ? [pattern] : fs.globSync(pattern, { cwd: dir })
         assert.notDeepEqual(names, [])
-        // A directory's time of change can be as coarse as a tick of the kernel, and a flush trusts a recent check.
+        // A directory's time of change can be coarse, and a flush trusts a recent check.
         await sleep(CHECK_LIFETIME_MS + 10)
         for (const name of names) fs.rmSync(join(dir, name), { recursive: true })
         await assert.rejects(round === 'write' ? append(log) : log.flush(), LOST)
