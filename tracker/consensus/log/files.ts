@@ -28,7 +28,7 @@ import { FilePresence, type Loss } from './presence.ts'
 /** Writing at once would race with an `rm -r` that still runs, or with the copy that follows it. */
 const DELETION_SETTLE_MS = 1000
 /**
- * A write this soon after a check is checked only afterward, which saves a busy tracker 7 % of its CPU.
+ * A write this soon after a check is checked only afterward, which spares a busy log a second check.
  * The default `--batch-delay` puts up to 90 ms between writes. Such a write can reach a copy that was just
  * written over the files, but only one with the same write-ahead log, whose name changes at each start.
  */

@@ -112,7 +112,7 @@ export class FilePresence {
   }
 }
 
-/** Changes when an entry of the directory does. It has no bigints, which would cost more than the call. */
+/** Changes when an entry of the directory does. Each write needs it, so it avoids bigints. */
 function stampOf(path: string): number[] {
   const stats = statSync(path, { throwIfNoEntry: false })
   return stats ? [stats.dev, stats.ino, stats.mtimeMs] : [-1]
