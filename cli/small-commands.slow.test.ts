@@ -11,10 +11,11 @@ import { SKEP } from '@skep/testing/harness/skep.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { createTempDir, LOCAL_FLAGS_WITH_JSON_LOGS, spawnSkep } from '@skep/tracker/test/fixtures/process.ts'
 
-/** Prints the size of each loaded file, and the loaded modules of Node.js. */
+/** Prints the size of each loaded file, and the parts of Node.js that were loaded. */
 const REPORTER = `
   const { statSync, writeSync } = process.getBuiltinModule('node:fs')
   const sizes = {}
+  String.prototype.localeCompare = () => void process.moduleLoadList.push('collation')
   process.getBuiltinModule('node:module').registerHooks({
     load(url, context, next) {
       if (url.startsWith('file:')) sizes[url] = statSync(new URL(url)).size
@@ -22,7 +23,7 @@ const REPORTER = `
     },
   })
   process.on('exit', () => writeSync(2, JSON.stringify({ sizes, builtins: process.moduleLoadList })))`
-const SLOW_BUILTIN_PATTERN = /undici|minimatch|^NativeModule (http2|tls)$/
+const SLOW_BUILTIN_PATTERN = /undici|minimatch|collation|^NativeModule (http2|tls|zlib)$/
 
 /** The most files and kilobytes that each command may load. */
 const BUDGETS = [

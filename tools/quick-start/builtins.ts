@@ -7,6 +7,8 @@ import type { Plugin } from 'rolldown'
 
 const IMPORT_PATTERN = /^import (?:([\w$]+), )?(\{.*\}|(?:\* as )?[\w$]+) from "node:([\w/]+)";$/gm
 const REQUIRE_PATTERN = /^const (https|tls|zlib) = require\('\1'\);$/gm
+const PROMISIFIED_ZLIB_PATTERN = /promisify\(zlib\.\w+\)/g
+const LOCALE_SORT_PATTERN = /\.sort\(\(a, b\) => a\.localeCompare\(b\)\)/
 /** Modules that take milliseconds to load, and that most commands import but never call. */
 const RARELY_USED = ['dns/promises', 'http2', 'https', 'tls', 'zlib']
 
@@ -25,13 +27,15 @@ export const directBuiltins: Plugin = {
   }),
 }
 
-/** Makes `ws`, which only reads from its rarely used modules, load them on demand. */
+/** Makes `ws` and Connect, which only read from their rarely used modules, load them on demand. */
 export const lazyRequires: Plugin = {
   name: 'lazy-requires',
   transform: {
-    filter: { id: /node_modules.ws.lib/ },
+    filter: { id: /node_modules.(ws.lib|@connectrpc.connect-node.*compression)/ },
     handler: (code) => ({
-      code: code.replace(REQUIRE_PATTERN, (_, id) => lazyModule(id, id)),
+      code: code
+        .replace(REQUIRE_PATTERN, (_, id) => lazyModule(id, id))
+        .replace(PROMISIFIED_ZLIB_PATTERN, '(...args) => $&(...args)'),
       map: null,
     }),
   },
@@ -48,9 +52,11 @@ export function lightHeaders(root: string): Plugin {
         code: ['new Headers(', 'globalThis.Headers'],
       },
       handler: (code, id) => ({
-        // Even the polyfill's test for the global class would load it.
+        // The polyfill's test for the global class would load it, and its sort would load ICU's collation.
         code: id.includes('headers-polyfill')
-          ? code.replaceAll('typeof globalThis.Headers', '"undefined"')
+          ? code
+              .replaceAll('typeof globalThis.Headers', '"undefined"')
+              .replace(LOCALE_SORT_PATTERN, '.sort()')
           : `import { createHeaders } from ${path}; ${code.replaceAll('new Headers(', 'createHeaders(')}`,
         map: null,
       }),

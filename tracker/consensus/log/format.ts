@@ -10,7 +10,8 @@ export function formatFileOf(name: string): string {
   return `${name} ${crc32(name)}\n`
 }
 
-export const FORMAT_FILE_CONTENTS = formatFileOf('skep log 3 classic-level')
+/** A result of `formatFileOf`, written out so that small commands need not load zlib. */
+export const FORMAT_FILE_CONTENTS = 'skep log 3 classic-level 2445852940\n'
 
 /**
  * Returns true if `dir` has a format file. Throws LogFormatUnsupported if it names another format, and
