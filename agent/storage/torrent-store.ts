@@ -15,6 +15,7 @@ import type { MemoryConsumer, SharedDiskResources } from './io/disk.ts'
 import { type DoubtedFileStats, DoubtedFiles } from './io/doubt.ts'
 import type { ReadCheck, TorrentFileSet } from './io/file-set.ts'
 import { CompletedFileCheck } from './io/final-check.ts'
+import { DamagedPieceError, IntegrityCheck } from './io/integrity.ts'
 import { measureNeededBytes } from './io/needed-space.ts'
 import { PieceBuffers } from './io/piece-buffers.ts'
 import { ReadCache } from './io/read-cache.ts'
@@ -85,6 +86,7 @@ export class TorrentStore implements MemoryConsumer {
   private readonly readCache: ReadCache
   private readonly completedFileCheck: CompletedFileCheck
   readonly doubts: DoubtedFiles
+  private readonly integrity: IntegrityCheck
   private readonly closeController = new AbortController()
   /** Bitfield of the pieces that have passed a hash check since the store was opened. */
   private readonly hashedSinceOpen: Uint8Array
@@ -160,6 +162,7 @@ export class TorrentStore implements MemoryConsumer {
       found.doubtedFiles ?? new Map(),
       found.doubtProgress,
     )
+    this.integrity = new IntegrityCheck(fileCheckOptions)
     this.completedFileCheck = new CompletedFileCheck(fileCheckOptions, found.unverifiedFiles)
     disk.register(this, this.missingPieceCount > 0)
   }
@@ -236,7 +239,8 @@ export class TorrentStore implements MemoryConsumer {
 
   /**
    * Reads from the torrent's offset `at` without the cache, until `into` is full or a piece is missing.
-   * Returns the number of bytes, which is 0 if the store closes or the first piece is lost.
+   * Returns the number of bytes, which is 0 if the store closes or the first piece is lost. Throws
+   * `DamagedPieceError` if that piece fails its hash.
    */
   async readStoredBytes(into: Uint8Array, at: number): Promise<number> {
     const { pieceLengthBytes } = this
@@ -246,14 +250,18 @@ export class TorrentStore implements MemoryConsumer {
       pieces.push(piece)
     if (pieces.length === 0) return 0
     const bytes = into.subarray(0, pieces.length * pieceLengthBytes - begin)
-    const error = await this.read(pieces, begin, [bytes], 'after').catch((reason: Error) => reason)
+    const error = await this.readIntact(pieces, begin, bytes).catch((reason: Error) => reason)
     // The read may have opened a file again.
     if (this.closeController.signal.aborted) await this.fileSet.close()
     else if (!error) return pieces.every((piece) => this.hasPiece(piece)) ? bytes.length : 0
     // Only the piece with the bad sector is lost.
     else if (pieces.length > 1)
       return await this.readStoredBytes(into.subarray(0, pieceLengthBytes - begin), at)
-    else this.markPieceLost(first, error.message)
+    else if (error instanceof DamagedPieceError) {
+      // It is not repaired unasked, because it may be an edit that the file's metadata does not show.
+      this.events.onDiskError({ code: 'other', message: error.message })
+      throw error
+    } else this.markPieceLost(first, error.message)
     return 0
   }
 
@@ -424,6 +432,22 @@ export class TorrentStore implements MemoryConsumer {
       },
       async (error) =>
         error instanceof FileChangedError || !(await this.fileSet.fileGuard.isDownloadDirPresent()),
+    )
+  }
+
+  /** Like `read`, but it also throws if a piece fails its hash. */
+  private async readIntact(pieces: number[], begin: number, bytes: Uint8Array): Promise<void> {
+    const { layout, fileGuard } = this.fileSet
+    await this.read(pieces, begin, [bytes], 'after')
+    const piece = await this.integrity.findDamaged(pieces)
+    if (piece === undefined) return
+    // A file of the piece may have been edited or deleted instead. This notices that, and waits.
+    await this.read([piece], 0, [Buffer.alloc(layout.pieceBytes(piece))], 'after')
+    if ((await this.integrity.findDamaged([piece])) === undefined)
+      return await this.readIntact(pieces, begin, bytes)
+    const path = fileGuard.ledger.pathOf(layout.filesOverlappingPiece(piece)[0]!)
+    throw new DamagedPieceError(
+      `piece ${piece}, which begins in ${path}, is damaged on the disk; restore the file, or verify the torrent`,
     )
   }
 
