@@ -10,13 +10,18 @@ import { INFO_HASH_WORDS } from '../../swarm/records/torrent.ts'
 import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import { KEPT_COMPLETIONS_VERSION } from '../../swarm/table/cluster-version.ts'
 import { assertChangeSucceeded } from './errors.ts'
-import { partlyApplied, type TableEditor } from './table-editor.ts'
+import { type AdminChangeResult, partlyApplied, type TableEditor } from './table-editor.ts'
 
 export const MAX_COUNTS_PER_IMPORT = 4096
 /** A call takes several log entries, because joins wait while one is applied. */
 const COUNTS_PER_ENTRY = 1024
 /** It leaves room for as many new completions, because a scrape response has 31 bits. */
 export const MAX_IMPORTED_COUNT = 1_000_000_000
+
+const SLOT_UNAVAILABLE: AdminChangeResult = {
+  kind: 'refused',
+  reason: 'a torrent is moving, or its shard is unavailable; try again',
+}
 
 export async function importCompletions(
   { store, commitEntry }: TableEditor,
@@ -36,17 +41,15 @@ export async function importCompletions(
     completed,
   }))
   const routes = new ShardRoutes(store)
-  const assertServed = (): void => {
-    if (!counts.every(({ infoHash }) => routes.servesInfoHash(infoHash, 0)))
-      throw new ConnectError('a torrent is moving, or its shard is unavailable; try again', Code.Unavailable)
-  }
-  assertServed()
-  for (let at = 0; at < counts.length; at += COUNTS_PER_ENTRY) {
-    const result = await commitEntry(completionsEntry(counts.slice(at, at + COUNTS_PER_ENTRY)))
-    assertChangeSucceeded(at > 0 && result.kind !== 'done' ? partlyApplied(result, 'repeat it') : result)
-  }
+  const checkServed = (): AdminChangeResult =>
+    counts.every(({ infoHash }) => routes.servesInfoHash(infoHash, 0)) ? { kind: 'done' } : SLOT_UNAVAILABLE
+  const assertContinues = (result: AdminChangeResult, hasBegun: boolean): void =>
+    assertChangeSucceeded(hasBegun && result.kind !== 'done' ? partlyApplied(result, 'repeat it') : result)
+  assertChangeSucceeded(checkServed())
+  for (let at = 0; at < counts.length; at += COUNTS_PER_ENTRY)
+    assertContinues(await commitEntry(completionsEntry(counts.slice(at, at + COUNTS_PER_ENTRY))), at > 0)
   // The state machine ignores a count once its slot has begun to move.
-  assertServed()
+  assertContinues(checkServed(), true)
   const reader = new SwarmRowReader(store)
   const unstored = counts.filter(({ infoHash }) => reader.findTorrentOffset(infoHash, 0) < 0).length
   return { stored: counts.length - unstored, unstored }
