@@ -9,6 +9,7 @@ import { formatEndpoint } from '@skep/runtime/options/values.ts'
 import { type ProbeHandlers, startProbeServer } from '@skep/runtime/probe-server.ts'
 import { METRICS_CONTENT_TYPE, renderMetrics } from '@skep/runtime/prometheus.ts'
 import { openCertificate, type WatchedCertificate } from '@skep/runtime/tls/certificates.ts'
+import { derivePsk } from '@skep/runtime/tls/psk.ts'
 import { enableTls } from '@skep/runtime/tls/server-tls.ts'
 import type { PairingOffer } from '@skep/wire/agent/control.ts'
 import { baseUrlOf } from '@skep/wire/agent/pairing.ts'
@@ -62,12 +63,8 @@ export async function openControlApi(
   const devices = await loadPairedDevices(database, log, (device) => push.onDeviceRevoked(device))
   push.retainDevices(Array.from(devices.principals(), ({ deviceName }) => deviceName))
   const names = [host, ...config.controlNames].map((name) => name.toLowerCase())
-  const accessControl = new AccessControl(
-    await loadOrCreateControlToken(context, database),
-    names,
-    config.controlOrigins,
-    devices,
-  )
+  const token = await loadOrCreateControlToken(context, database)
+  const accessControl = new AccessControl(token, names, config.controlOrigins, devices)
   const control = new ControlServer({
     agent,
     agentId: await loadOrCreateAgentId(database),
@@ -95,7 +92,9 @@ export async function openControlApi(
       controlHostFlag: agentOptionName('control-host'),
     }),
     handleProbeOrMetrics: (path) => respondToProbeOrMetrics(path, handlers),
-    enableTls: certificate === null ? null : (server) => enableTls(server, certificate),
+    // The operator uses the token as the key of its connection, which carries the credentials of origins.
+    enableTls: (server) => enableTls(server, certificate, derivePsk(token, 'agent')),
+    requiresTls: certificate !== null,
     onInternalError: (error, command) => log.error({ err: error, command }, 'internal error in a command'),
   })
   const port: number = await listenWithPortFallback(

@@ -1,13 +1,15 @@
 // The operator's connection to one agent's control port. It connects when it is first used, and again after a
 // failure. Responses are validated, because whoever can create a pod can pose as an agent in that namespace.
+//
+// Commands carry the credentials of origins, so the connection uses TLS with the agents' token as its key.
 
 import { once } from 'node:events'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { formatEndpoint } from '@skep/runtime/options/values.ts'
+import { derivePsk, pskConnectOptions } from '@skep/runtime/tls/psk.ts'
 import { ControlClient } from '@skep/wire/agent/client.ts'
 import type { AgentRequest, Reply } from '@skep/wire/agent/control.ts'
 import {
-  CLOSE,
   CONTROL_PATH,
   MAX_CONTROL_MESSAGE_BYTES,
   PROTOCOL,
@@ -108,19 +110,15 @@ export class AgentClient {
   }
 
   private async connect(endpoint: string, token: string): Promise<void> {
-    const socket = new WebSocket(`ws://${endpoint}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)], {
+    const socket = new WebSocket(`wss://${endpoint}${CONTROL_PATH}`, [PROTOCOL, tokenSubprotocol(token)], {
+      ...pskConnectOptions(derivePsk(token, 'agent')),
       maxPayload: MAX_CONTROL_MESSAGE_BYTES,
       perMessageDeflate: false,
     })
     // Every error is followed by `close`, which reports it.
     socket.on('error', () => {})
-    socket.on('close', (code) => {
-      if (this.socket !== socket) return
-      this.close(
-        code === CLOSE.unauthorized
-          ? 'the agent rejected the token; restart its pod, so that it reads the current one'
-          : 'the connection to the agent was lost',
-      )
+    socket.on('close', () => {
+      if (this.socket === socket) this.close('the connection to the agent was lost')
     })
     socket.on('message', (data) => {
       const reply = v.safeParse(replySchema, String(data))
@@ -128,11 +126,16 @@ export class AgentClient {
     })
     await once(socket, 'open', { signal: AbortSignal.timeout(CONNECT_TIMEOUT_MS) }).catch((error: Error) => {
       socket.terminate()
-      const reason =
-        error.name === 'AbortError' ? `no response within ${CONNECT_TIMEOUT_MS / 1000} s` : error.message
-      throw new Error(`cannot connect to the agent: ${reason}`)
+      throw new Error(`cannot connect to the agent: ${explainConnectError(error)}`)
     })
     this.socket = socket
     this.sentPeers = ''
   }
+}
+
+function explainConnectError({ name, code = '', message }: NodeJS.ErrnoException): string {
+  if (name === 'AbortError') return `no response within ${CONNECT_TIMEOUT_MS / 1000} s`
+  return /^EPROTO$|^ERR_SSL_|CERT|^UNABLE_TO_/.test(code)
+    ? 'it has another token, or a release before 0.11.0; restart its pod, or upgrade its chart'
+    : message
 }

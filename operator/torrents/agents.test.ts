@@ -3,8 +3,11 @@
 
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
+import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { test } from 'node:test'
+import { derivePsk } from '@skep/runtime/tls/psk.ts'
+import { enableTls } from '@skep/runtime/tls/server-tls.ts'
 import { until } from '@skep/testing/harness/wait.ts'
 import { WebSocketServer } from 'ws'
 import type { KubeObject } from '../api/clients.ts'
@@ -28,10 +31,13 @@ test('only the assigned operator creates the token for the agents of a new clust
 })
 
 test('an agent that answers only polls does not delay the Torrents of other agents', async (t) => {
-  const [server, cluster] = [new WebSocketServer({ host: '127.0.0.1', port: 0 }), new InMemoryCluster()]
+  const [http, cluster] = [createServer(), new InMemoryCluster()]
+  const closeConnections = enableTls(http, null, derivePsk('fake', 'agent'))
+  const server = new WebSocketServer({ server: http.listen(0, '127.0.0.1') })
   t.after(() => {
     cluster.close()
-    server.close()
+    closeConnections()
+    http.close()
   })
   const spec = { name: 'ml/orphan', infoHash: null, keepVersions: 1, retainFiles: false, fetchId: null }
   const row = { ...spec, state: 'waiting', progress: 0, isReceiving: false, sizeBytes: 0 }

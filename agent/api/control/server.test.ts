@@ -5,6 +5,7 @@ import assert from 'node:assert/strict'
 import { on, once } from 'node:events'
 import { request } from 'node:http'
 import { type TestContext, test } from 'node:test'
+import { enableTls } from '@skep/runtime/tls/server-tls.ts'
 import type { DeviceRow, Media, MessageFromAgent, PairingOffer, Reply } from '@skep/wire/agent/control.ts'
 import { CLOSE, CONTROL_PATH, PROTOCOL, tokenSubprotocol } from '@skep/wire/agent/control-socket.ts'
 import { formatPairingCode, PAIRING_PATH, type PairingReply } from '@skep/wire/agent/pairing.ts'
@@ -67,7 +68,7 @@ function fakeAgent(): ControlledAgent & { runs: string[] } {
   }
 }
 
-async function startControlServer(t: TestContext, enableTls: ControlServerOptions['enableTls'] = null) {
+async function startControlServer(t: TestContext, requireTls?: ControlServerOptions['enableTls']) {
   const agent = fakeAgent()
   const bugs: string[] = []
   const clock = { now: 1000 }
@@ -99,7 +100,8 @@ async function startControlServer(t: TestContext, enableTls: ControlServerOption
       devices,
     ),
     now: () => clock.now,
-    enableTls,
+    enableTls: requireTls ?? ((http) => enableTls(http, null)),
+    requiresTls: requireTls !== undefined,
     handleProbeOrMetrics: async (path) =>
       ['/livez', '/metrics'].includes(path) ? { code: 200, text: 'ok\n' } : null,
     onInternalError: (_error, command) => bugs.push(command),

@@ -79,10 +79,10 @@ export type ControlServerOptions = ControlServices & {
     | undefined
   /** Proxy to the local tracker cluster, or null if there is none. */
   readonly clusterProxy: ClusterProxy | null
-  /**
-   * Enables TLS on the server's port and returns a function that closes all connections. Null disables TLS.
-   */
-  readonly enableTls: ((server: Server) => () => void) | null
+  /** Enables TLS on the server's port and returns a function that closes all connections. */
+  readonly enableTls: (server: Server) => () => void
+  /** If true, only local clients may use plaintext. */
+  readonly requiresTls: boolean
 }
 
 export class ControlServer {
@@ -125,8 +125,7 @@ export class ControlServer {
     this.httpServer = createServer((request, response) => void this.handleRequest(request, response))
     this.httpServer.headersTimeout = 10_000
     this.httpServer.requestTimeout = 10_000
-    this.closeAllSockets =
-      options.enableTls?.(this.httpServer) ?? (() => this.httpServer.closeAllConnections())
+    this.closeAllSockets = options.enableTls(this.httpServer)
     this.markAuthenticated = limitUnauthenticatedConnections(this.httpServer, MAX_TCP_CONNECTIONS)
     this.httpServer.on('upgrade', (request, socket, head) => this.handleUpgrade(request, socket, head))
   }
@@ -259,11 +258,11 @@ export class ControlServer {
     return true
   }
 
-  /** True if a remote client uses plaintext although this port supports TLS. */
+  /** True if a remote client uses plaintext although this port requires TLS. */
   private isRemotePlaintext({ socket }: IncomingMessage): boolean {
     const { remoteAddress = '', localAddress } = socket
     const isLocalClient = remoteAddress === localAddress || LOOPBACK_ADDRESS_PATTERN.test(remoteAddress)
-    return this.options.enableTls !== null && !('encrypted' in socket) && !isLocalClient
+    return this.options.requiresTls && !('encrypted' in socket) && !isLocalClient
   }
 
   private handleUpgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {

@@ -9,6 +9,7 @@ import type { Socket } from 'node:net'
 import { createServer, type Server, type TLSSocket } from 'node:tls'
 import { connectionKey } from '../limits/server-connections.ts'
 import type { Certificate } from './certificates.ts'
+import type { Psk } from './psk.ts'
 
 /** The first byte of a TLS connection: the handshake record type (RFC 8446, section 5.1). */
 export const TLS_HANDSHAKE_BYTE = 0x16
@@ -22,17 +23,20 @@ type HandshakeCallback = (secured: TLSSocket | null) => void
 export class TlsAcceptor {
   private readonly protocols: string[]
   /** New connections get the active certificate. Existing ones are unaffected by a reload. */
-  private readonly certificate: { readonly value: Pick<Certificate, 'pem'> }
-  private serverCertificate: object | null = null
+  private readonly certificate: { readonly value: Pick<Certificate, 'pem'> } | null
+  private readonly psk: Psk | undefined
+  private serverCertificate: object | undefined
   private server: Server | null = null
   /** Handshakes in progress, keyed by the connection's 4-tuple. */
   private readonly pendingHandshakes = new Map<string, HandshakeCallback>()
 
   /**
    * `protocols` are the ALPN protocols, best first (RFC 7301). After its address has changed, Transmission
-   * keeps using a dead HTTP/2 connection for nine minutes. gRPC clients offer only `h2`.
+   * keeps using a dead HTTP/2 connection for nine minutes. gRPC clients offer only `h2`. A client that has `psk`
+   * needs no certificate.
    */
-  constructor(certificate: TlsAcceptor['certificate'], protocols = ['http/1.1', 'h2']) {
+  constructor(certificate: TlsAcceptor['certificate'], protocols = ['http/1.1', 'h2'], psk?: Psk) {
+    this.psk = psk
     this.certificate = certificate
     this.protocols = protocols
   }
@@ -60,10 +64,14 @@ export class TlsAcceptor {
   }
 
   private currentServer(): Server {
-    const { value } = this.certificate
+    const [value, psk] = [this.certificate?.value, this.psk]
     if (this.server !== null && this.serverCertificate === value) return this.server
-    const options = { ...value.pem, minVersion: 'TLSv1.2', ALPNProtocols: this.protocols } as const
-    this.server = createServer({ ...options, handshakeTimeout: HANDSHAKE_TIMEOUT_MS })
+    const options = { ...value?.pem, minVersion: 'TLSv1.2', ALPNProtocols: this.protocols } as const
+    this.server = createServer({
+      ...options,
+      ...(psk && { pskCallback: (_: TLSSocket, name: string) => (name === psk.identity ? psk.key : null) }),
+      handshakeTimeout: HANDSHAKE_TIMEOUT_MS,
+    })
     this.server.on('secureConnection', (secured) => {
       // A connection that was reset has no address, so its key is not the one that it had.
       if (secured.remoteAddress === undefined) secured.destroy()
@@ -80,9 +88,13 @@ export class TlsAcceptor {
  * tells them apart. Returns a function that closes all connections, including those that
  * `closeAllConnections` does not know yet.
  */
-export function enableTls(server: HttpServer, certificate: { readonly value: Certificate }): () => void {
+export function enableTls(
+  server: HttpServer,
+  certificate: TlsAcceptor['certificate'],
+  psk?: Psk,
+): () => void {
   const [serveHttp] = server.listeners('connection') as [(socket: Socket) => void]
-  const acceptor = new TlsAcceptor(certificate, ['http/1.1'])
+  const acceptor = new TlsAcceptor(certificate, ['http/1.1'], psk)
   const connected = new Set<Socket>()
   server.removeListener('connection', serveHttp)
   server.on('connection', (socket) => {

@@ -11,6 +11,7 @@ import { TEMPORARY, USAGE } from '@skep/runtime/exit-codes.ts'
 import { SettledFile } from '@skep/runtime/files/settled-file.ts'
 import { MAX_SECRET_FILE_BYTES } from '@skep/runtime/files/user-file.ts'
 import { WatchedFile } from '@skep/runtime/files/watched-file.ts'
+import { derivePsk } from '@skep/runtime/tls/psk.ts'
 import {
   keyOfLine,
   listingToken as listingTokenOf,
@@ -19,7 +20,7 @@ import {
   controlToken as tokenOf,
 } from '@skep/wire/crypto/network-key.ts'
 import { contentLines } from '@skep/wire/lines.ts'
-import { derivePsk, MAX_NETWORK_KEYS } from '../../consensus/transport/psk.ts'
+import { MAX_NETWORK_KEYS } from '../../consensus/transport/psk.ts'
 import { toDataDirError } from '../../replica-thread/data-dir.ts'
 
 /** For errors that a comment in the key file may have caused. */

@@ -8,6 +8,7 @@ import { type AddressInfo, connect } from 'node:net'
 import { test } from 'node:test'
 import { createServer as createTlsServer, connect as tlsConnect } from 'node:tls'
 import { MSG_APP } from '@skep/raft/message.ts'
+import { derivePsk } from '@skep/runtime/tls/psk.ts'
 import { encodeJson } from '@skep/wire/json.ts'
 import { redialBackoffMs } from './backoff.ts'
 import {
@@ -30,7 +31,7 @@ import {
 } from './frames/frame.ts'
 import type { Hello } from './frames/frame-body.ts'
 import { APPENDS_CHANNEL, CONTROL_CHANNEL } from './frames/types.ts'
-import { derivePsk, NetworkKeys, pskClientOptions, pskServerOptions } from './psk.ts'
+import { NetworkKeys, pskClientOptions, pskServerOptions } from './psk.ts'
 
 function setDialTarget(a: TestMember, b: TestMember, change = {}): void {
   a.transport.setPeers([{ ...b.peer, ...change }])

@@ -2,16 +2,11 @@
 
 import type { Socket } from 'node:net'
 import { connect } from 'node:tls'
+import type { Psk } from '@skep/runtime/tls/psk.ts'
 import { FramedConnection } from './connection.ts'
 import type { Frame } from './frames/frame.ts'
 import type { Address } from './frames/types.ts'
-import {
-  didHandshakeUsePsk,
-  isWrongNetworkKeyError,
-  type NetworkKeys,
-  type Psk,
-  pskClientOptions,
-} from './psk.ts'
+import { didHandshakeUsePsk, isWrongNetworkKeyError, type NetworkKeys, pskClientOptions } from './psk.ts'
 import type { HostResolver } from './resolver.ts'
 
 /** Time limit for an accepted connection to authenticate and identify itself. */

@@ -6,9 +6,10 @@ import { once } from 'node:events'
 import { type AddressInfo, connect, createServer, type Socket } from 'node:net'
 import { test } from 'node:test'
 import { type TLSSocket, connect as tlsConnect } from 'node:tls'
+import { derivePsk } from '@skep/runtime/tls/psk.ts'
 import { Random } from '@skep/testing/sim/random.ts'
 import { NETWORK_KEY, OTHER_NETWORK_KEY, type TestMember, withMembers } from './fixtures/tcp.ts'
-import { derivePsk, NetworkKeys, pskClientOptions } from './psk.ts'
+import { NetworkKeys, pskClientOptions } from './psk.ts'
 
 /** Keeps a fixed number of connections open from `localAddress`, reopening each one that is closed. */
 function floodWithConnections(port: number, localAddress: string, count: number) {

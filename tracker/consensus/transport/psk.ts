@@ -1,6 +1,6 @@
 // Authenticates replicas with TLS 1.3 and a pre-shared key (PSK) derived from the network key. The PSK
-// identity names the key, so several keys can be valid at once. ECDHE provides forward secrecy. Certificates
-// and older TLS versions are rejected.
+// identity names the key, so several keys can be valid at once. Certificates and older TLS versions are
+// rejected.
 //
 // To rotate without downtime, add the new key as the second line everywhere, then make it the first
 // everywhere, then remove the old one. Connections that use a removed key are closed and redialed. A replica
@@ -8,29 +8,14 @@
 //
 // Session resumption is disabled, because a session ticket would keep working after its key was removed.
 
-import { constants, hkdfSync } from 'node:crypto'
+import { constants } from 'node:crypto'
 import type { Socket } from 'node:net'
 import type { TLSSocket, ConnectionOptions as TlsConnectOptions, TlsOptions } from 'node:tls'
+import { derivePsk, PSK_TLS_OPTIONS, type Psk, pskConnectOptions } from '@skep/runtime/tls/psk.ts'
 import { FRAME_FORMAT_VERSION } from './frames/frame.ts'
-
-export type Psk = {
-  /** The PSK identity, sent in plaintext. It is a hash that does not reveal the key. */
-  readonly identity: string
-  readonly key: Buffer
-}
 
 /** Maximum number of keys that are valid at once. */
 export const MAX_NETWORK_KEYS = 8
-/** TLS 1.3 uses SHA-256 for an external PSK that specifies no hash. */
-const PSK_TLS_CIPHER_SUITE = 'TLS_AES_128_GCM_SHA256'
-
-/** Derives the 32-byte PSK and its identity from a network key, with HKDF-SHA-256. */
-export function derivePsk(networkKey: string): Psk {
-  return {
-    identity: `skep-${Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key name v1', 12)).toString('hex')}`,
-    key: Buffer.from(hkdfSync('sha256', networkKey, '', 'skep replica key v1', 32)),
-  }
-}
 
 /** The network keys that a replica accepts, and the connections that each of them authenticated. */
 export class NetworkKeys {
@@ -39,12 +24,12 @@ export class NetworkKeys {
   private readonly identityBySocket = new Map<Socket, string>()
 
   constructor(keys: readonly string[]) {
-    this.accepted = keys.map(derivePsk)
+    this.accepted = keys.map((key) => derivePsk(key))
   }
 
   /** Changes the accepted keys. When it returns, no connection of a removed key can send or receive. */
   replace(keys: readonly string[]): void {
-    this.accepted = keys.map(derivePsk)
+    this.accepted = keys.map((key) => derivePsk(key))
     for (const [socket, identity] of this.identityBySocket) this.closeIfRemoved(socket, identity)
   }
 
@@ -76,12 +61,7 @@ export class NetworkKeys {
 
 export const KEY_REMOVED_MESSAGE = 'the network key of the connection was removed'
 
-const COMMON_TLS_OPTIONS = {
-  minVersion: 'TLSv1.3',
-  maxVersion: 'TLSv1.3',
-  ciphers: PSK_TLS_CIPHER_SUITE,
-  ALPNProtocols: [`skep/${FRAME_FORMAT_VERSION}`],
-} as const
+const ALPN_PROTOCOLS = [`skep/${FRAME_FORMAT_VERSION}`]
 
 /** The PSK identity that each incoming connection presented. */
 const pskIdentityBySocket = new WeakMap<object, string>()
@@ -94,7 +74,8 @@ export function presentedPskIdentity(socket: object): string {
 /** Returns options for `tls.createServer`. */
 export function pskServerOptions(keys: NetworkKeys): TlsOptions {
   return {
-    ...COMMON_TLS_OPTIONS,
+    ...PSK_TLS_OPTIONS,
+    ALPNProtocols: ALPN_PROTOCOLS,
     secureOptions: constants.SSL_OP_NO_TICKET,
     pskCallback: (socket: TLSSocket, identity: string) => {
       pskIdentityBySocket.set(socket, identity)
@@ -104,17 +85,14 @@ export function pskServerOptions(keys: NetworkKeys): TlsOptions {
 }
 
 /**
- * Returns options for `tls.connect`. No CA is trusted, so only the key can authenticate the server. `name` is
- * the dialing replica's. It is sent in plaintext as SNI, so that a server that rejects the key can name the
- * client.
+ * Returns options for `tls.connect`. `name` is the dialing replica's. It is sent in plaintext as SNI, so that
+ * a server that rejects the key can name the client.
  */
 export function pskClientOptions(psk: Psk, name = ''): TlsConnectOptions {
   return {
-    ...COMMON_TLS_OPTIONS,
-    ...(name === '' ? {} : { servername: name }),
-    ca: [],
-    pskCallback: () => ({ psk: psk.key, identity: psk.identity }),
-    checkServerIdentity: () => new Error('the peer presented a certificate instead of the network key'),
+    ...pskConnectOptions(psk),
+    ALPNProtocols: ALPN_PROTOCOLS,
+    ...(name !== '' && { servername: name }),
   }
 }
 

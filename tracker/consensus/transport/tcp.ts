@@ -4,6 +4,7 @@
 import { once } from 'node:events'
 import type { AddressInfo } from 'node:net'
 import { bindHostOf } from '@skep/runtime/addresses.ts'
+import type { Psk } from '@skep/runtime/tls/psk.ts'
 import { type AcceptOptions, Acceptor } from './accept.ts'
 import { type DialFailure, formatAddress } from './dial.ts'
 import { FrameWriter } from './frame-writer.ts'
@@ -26,7 +27,7 @@ import {
 import { identityResponse, isIdentityQuery } from './identity.ts'
 import { startLivenessChecks } from './link.ts'
 import { PeerConnections } from './peer.ts'
-import type { NetworkKeys, Psk } from './psk.ts'
+import type { NetworkKeys } from './psk.ts'
 import { RejectionLog } from './rejections.ts'
 import type { HostResolver } from './resolver.ts'
 
