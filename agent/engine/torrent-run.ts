@@ -95,6 +95,8 @@ export class TorrentRun extends PeerSet implements PeerOwner {
   readonly space: DownloadSpace
   /** The failure of a read or write that the store is retrying. */
   private storeProblem: Problem | null = null
+  /** The last piece that a reader found damaged. It holds up nothing else. */
+  damage: { readonly piece: number; readonly problem: Problem } | null = null
   /** Callbacks of readers. They run when a piece is verified, and when the files close. */
   readonly mediaStreamWakeups = new Set<() => void>()
 
@@ -185,9 +187,10 @@ export class TorrentRun extends PeerSet implements PeerOwner {
     return sources.every(({ peerChoking }) => peerChoking) ? 'choking' : 'unchoking'
   }
 
-  /** Why the disk holds up the torrent, or null. */
+  /** Why the disk holds up the torrent or its readers, or null. */
   get diskProblem(): Problem | null {
-    return this.space.isShortageHidden ? this.storeProblem : this.torrent.diskError
+    const problem = this.space.isShortageHidden ? this.storeProblem : this.torrent.diskError
+    return problem ?? this.damage?.problem ?? null
   }
 
   /** Stops the requests while the store has a problem or the space is short, and otherwise continues them. */
@@ -231,7 +234,7 @@ export class TorrentRun extends PeerSet implements PeerOwner {
   /** Takes the store that replaces the closed one. The torrent stays paused. */
   attachStore(store: TorrentStore): void {
     this.store = store
-    this.storeProblem = null
+    this.storeProblem = this.damage = null
     this.space.forgetShortage()
     for (let piece = 0; piece < this.piecesCount; piece++)
       if (this.hasPiece(piece) && !hasBit(store.have, piece)) this.onPieceLost(piece)
@@ -371,6 +374,7 @@ export class TorrentRun extends PeerSet implements PeerOwner {
   }
 
   onPieceLost(piece: number): void {
+    if (this.damage?.piece === piece) this.damage = null
     for (const connection of this.connections.values()) connection.onPieceLost(piece)
   }
 
@@ -544,6 +548,11 @@ export async function openTorrentRun(
         })
       handleEvent({ kind: 'lost', piece })
       run?.onPieceLost(piece)
+    },
+    onPieceDamaged(piece, message) {
+      if (run === null || run.damage?.piece === piece) return
+      options.events.logEvent?.('disk-error', message)
+      run.damage = { piece, problem: { code: 'other', message } }
     },
     onDiskError(problem) {
       options.events.logEvent?.('disk-error', problem.message)

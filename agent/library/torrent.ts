@@ -186,8 +186,8 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /**
    * Returns the bytes of a file as they arrive, and downloads them first. `path` is that of a `TorrentFile`.
-   * `start` and `end` are inclusive offsets, as in `fs.createReadStream`. Each piece is hashed when it
-   * arrives. A read checks only the file's size and times, so it does not detect later damage on the disk.
+   * `start` and `end` are inclusive offsets, as in `fs.createReadStream`. The stream fails at a piece that
+   * the disk has corrupted.
    */
   stream(
     path: string,

@@ -1,6 +1,6 @@
 // Reads a torrent's stored pieces for a player, a link or a program, in any state of the torrent. While the
 // torrent runs, the pieces that a reader waits for come first. The bytes go from the files into the caller's
-// buffer, so a slow reader holds no memory of the cache that peers use. All bytes have passed their hash.
+// buffer, so a slow reader holds no memory of the cache that peers use. Their pieces are hashed first.
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { awaitOrTimeOut } from '@skep/runtime/concurrency.ts'

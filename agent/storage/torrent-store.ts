@@ -43,6 +43,8 @@ export type StoreEvents = {
   onPieceLoaded(piece: number): void
   /** A verified piece is no longer available because its file is corrupt, truncated or unreadable. */
   onPieceLost(piece: number, reason: string): void
+  /** A stored piece differs from its hash. It stays as it is. */
+  onPieceDamaged(piece: number, message: string): void
   /**
    * Disk access fails, for example because the disk is full, missing or not writable. Pieces that cannot be
    * written fail without hashes. The torrent must discard its partial pieces, and wait for `onDiskRecovered`.
@@ -239,8 +241,8 @@ export class TorrentStore implements MemoryConsumer {
 
   /**
    * Reads from the torrent's offset `at` without the cache, until `into` is full or a piece is missing.
-   * Returns the number of bytes, which is 0 if the store closes or the first piece is lost. Throws
-   * `DamagedPieceError` if that piece fails its hash.
+   * Returns the number of bytes, which is 0 if the store closes or the first piece is lost or cannot
+   * be hashed for now. Throws `DamagedPieceError` if that piece differs from its hash.
    */
   async readStoredBytes(into: Uint8Array, at: number): Promise<number> {
     const { pieceLengthBytes } = this
@@ -250,18 +252,19 @@ export class TorrentStore implements MemoryConsumer {
       pieces.push(piece)
     if (pieces.length === 0) return 0
     const bytes = into.subarray(0, pieces.length * pieceLengthBytes - begin)
-    const error = await this.readIntact(pieces, begin, bytes).catch((reason: Error) => reason)
+    const result = await this.readIntact(pieces, begin, bytes).catch((reason: Error) => reason)
     // The read may have opened a file again.
     if (this.closeController.signal.aborted) await this.fileSet.close()
-    else if (!error) return pieces.every((piece) => this.hasPiece(piece)) ? bytes.length : 0
-    // Only the piece with the bad sector is lost.
+    else if (typeof result === 'boolean')
+      return result && pieces.every((piece) => this.hasPiece(piece)) ? bytes.length : 0
+    // Only the piece with the bad sector or the bad hash fails.
     else if (pieces.length > 1)
       return await this.readStoredBytes(into.subarray(0, pieceLengthBytes - begin), at)
-    else if (error instanceof DamagedPieceError) {
+    else if (result instanceof DamagedPieceError) {
       // It is not repaired unasked, because it may be an edit that the file's metadata does not show.
-      this.events.onDiskError({ code: 'other', message: error.message })
-      throw error
-    } else this.markPieceLost(first, error.message)
+      this.events.onPieceDamaged(first, result.message)
+      throw result
+    } else this.markPieceLost(first, result.message)
     return 0
   }
 
@@ -350,6 +353,7 @@ export class TorrentStore implements MemoryConsumer {
     await this.fileSet.withWritesPaused(async () => {})
     await this.pieceBuffers.whenIdle()
     await this.completedFileCheck.whenIdle()
+    await this.integrity.whenIdle()
     await this.saveAndClearDirtyFlags().catch(() => {})
     this.readCache.invalidate(null)
     this.pieceBuffers.clear()
@@ -435,17 +439,23 @@ export class TorrentStore implements MemoryConsumer {
     )
   }
 
-  /** Like `read`, but it also throws if a piece fails its hash. */
-  private async readIntact(pieces: number[], begin: number, bytes: Uint8Array): Promise<void> {
+  /**
+   * Like `read`, but it also hashes the pieces. Resolves to false if one cannot be hashed for now, and throws
+   * `DamagedPieceError` if one differs.
+   */
+  private async readIntact(pieces: number[], begin: number, bytes: Uint8Array): Promise<boolean> {
     const { layout, fileGuard } = this.fileSet
     await this.read(pieces, begin, [bytes], 'after')
-    const piece = await this.integrity.findDamaged(pieces)
-    if (piece === undefined) return
-    // A file of the piece may have been edited or deleted instead. This notices that, and waits.
-    await this.read([piece], 0, [Buffer.alloc(layout.pieceBytes(piece))], 'after')
-    if ((await this.integrity.findDamaged([piece])) === undefined)
-      return await this.readIntact(pieces, begin, bytes)
-    const path = fileGuard.ledger.pathOf(layout.filesOverlappingPiece(piece)[0]!)
+    const failure = await this.integrity.findFailure(pieces)
+    if (failure === undefined) return true
+    const { piece, isUnreadable } = failure
+    const files = layout.filesOverlappingPiece(piece)
+    // A file of the piece may have been edited, moved or deleted. A new read notices that, and waits.
+    await Promise.all(files.map((file) => fileGuard.closeFileHandle(file)))
+    await this.read([piece], 0, [Buffer.alloc(isUnreadable ? layout.pieceBytes(piece) : 1)], 'after')
+    if ((await this.integrity.findFailure([piece]))?.isUnreadable !== false || !this.hasPiece(piece))
+      return false
+    const path = fileGuard.ledger.pathOf(files[0]!)
     throw new DamagedPieceError(
       `piece ${piece}, which begins in ${path}, is damaged on the disk; restore the file, or verify the torrent`,
     )

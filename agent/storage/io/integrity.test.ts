@@ -41,7 +41,7 @@ test('a read ends before a damaged piece, which is neither sent nor overwritten'
   toggleDamage(2)
   assert.ok((await read(PIECE_BYTES + 100)).equals(DATA.subarray(PIECE_BYTES + 100, 2 * PIECE_BYTES)))
   await assert.rejects(read(2 * PIECE_BYTES + 5), /piece 2, .* is damaged on the disk/)
-  assert.match((await events.waitForEvent('onDiskError'))[0].message, /piece 2, .* is damaged on the disk/)
+  assert.match((await events.waitForEvent('onPieceDamaged'))[1], /piece 2, .* is damaged on the disk/)
   assert.ok((await read(3 * PIECE_BYTES)).equals(DATA.subarray(3 * PIECE_BYTES)))
   assert.equal(store.missingPieceCount, 0)
   toggleDamage(2)
@@ -58,4 +58,12 @@ test('readers share one check for ten minutes', async (t) => {
   const later = performance.now() + 600_001
   t.mock.method(performance, 'now', () => later)
   await assert.rejects(read(0), /piece 0, .* is damaged/)
+})
+
+test('a piece that cannot be hashed for a while is neither sent nor reported as damaged', async (t) => {
+  const { store, read } = await download(t)
+  const { mock } = t.mock.method(TorrentFileSet.prototype, 'hash', () => Promise.reject(new Error('EMFILE')))
+  assert.deepEqual([(await read(0)).length, store.missingPieceCount], [0, 0])
+  mock.restore()
+  assert.ok((await read(0)).equals(DATA))
 })

@@ -11,13 +11,18 @@ const RESULT_LIFETIME_MS = 600_000
 const BYTES_PER_CHECK = 4 * 1024 * 1024
 const FILES_PER_CHECK = 500
 
+/** `isUnreadable` is false if the piece was read, and differs from its hash. */
+export type IntegrityFailure = { readonly piece: number; readonly isUnreadable: boolean }
+
 export class DamagedPieceError extends Error {}
 
 export class IntegrityCheck {
   private readonly options: CompletedFileCheckOptions
-  private passedPieces = new Uint8Array()
   private readonly piecesPerCheck: number
+  private passedPieces = new Uint8Array()
   private expiresAtMs = 0
+  /** The pieces whose last check has failed. */
+  private readonly failures = new Map<number, IntegrityFailure>()
   /** The running check of each piece. */
   private readonly checks = new Map<number, Promise<void>>()
 
@@ -29,44 +34,51 @@ export class IntegrityCheck {
     )
   }
 
-  /** Returns the first of these stored pieces that fails its hash or cannot be read, if there is one. */
-  async findDamaged(pieces: readonly number[]): Promise<number | undefined> {
-    const { fileSet, verifier } = this.options
-    if (performance.now() > this.expiresAtMs && this.checks.size === 0) {
-      this.passedPieces = new Uint8Array(Math.ceil(fileSet.layout.contents.piecesCount / 8))
+  /** Checks consecutive pieces, and returns the first failure. The result is void if the store has closed. */
+  async findFailure(pieces: readonly number[]): Promise<IntegrityFailure | undefined> {
+    if (performance.now() > this.expiresAtMs) {
+      this.passedPieces = new Uint8Array(Math.ceil(this.options.fileSet.layout.contents.piecesCount / 8))
       this.expiresAtMs = performance.now() + RESULT_LIFETIME_MS
     }
-    const { passedPieces } = this
-    const ahead = pieces.at(-1)! + this.piecesPerCheck
-    if (this.needsCheck(ahead)) void this.checkFrom(ahead)
     for (const piece of pieces) {
-      if (hasBit(passedPieces, piece) || !verifier.knowsExpectedHash(piece)) continue
-      await (this.checks.get(piece) ?? this.checkFrom(piece))
-      if (!hasBit(passedPieces, piece)) return piece
+      await (this.needsCheck(piece) ? this.checkFrom(piece) : this.checks.get(piece))
+      if (this.failures.has(piece)) return this.failures.get(piece)
     }
+    const ahead = pieces.at(-1)! + this.piecesPerCheck
+    if (this.needsCheck(ahead) && !this.failures.has(ahead)) void this.checkFrom(ahead)
     return undefined
   }
 
+  async whenIdle(): Promise<void> {
+    await Promise.all(this.checks.values())
+  }
+
   private needsCheck(piece: number): boolean {
-    const { fileSet, hasPiece } = this.options
-    const isStored = piece < fileSet.layout.contents.piecesCount && hasPiece(piece)
-    return isStored && !hasBit(this.passedPieces, piece) && !this.checks.has(piece)
+    const { fileSet, verifier, hasPiece } = this.options
+    return (
+      piece < fileSet.layout.contents.piecesCount &&
+      !hasBit(this.passedPieces, piece) &&
+      !this.checks.has(piece) &&
+      hasPiece(piece) &&
+      verifier.knowsExpectedHash(piece)
+    )
   }
 
   private checkFrom(first: number): Promise<void> {
-    const { options, checks, passedPieces } = this
+    const { options, checks, failures } = this
     const { verifier } = options
     const pieceIndexes = [first]
     for (let piece = first + 1; piece < first + this.piecesPerCheck; piece++)
       if (this.needsCheck(piece)) pieceIndexes.push(piece)
     const onHashed = (piece: number, hash: Uint8Array | null): void => {
-      if (verifier.matchesExpectedHash(piece, hash)) setBit(passedPieces, piece)
+      failures.delete(piece)
+      if (verifier.matchesExpectedHash(piece, hash)) setBit(this.passedPieces, piece)
+      else failures.set(piece, { piece, isUnreadable: hash === null })
     }
-    const check = hashPieces({ ...options, pieceIndexes, hashKind: verifier.hashKind, onHashed }).finally(
-      () => {
-        for (const piece of pieceIndexes) checks.delete(piece)
-      },
-    )
+    const hashed = hashPieces({ ...options, pieceIndexes, hashKind: verifier.hashKind, onHashed })
+    const check = hashed.finally(() => {
+      for (const piece of pieceIndexes) checks.delete(piece)
+    })
     for (const piece of pieceIndexes) checks.set(piece, check)
     return check
   }

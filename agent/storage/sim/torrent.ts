@@ -88,6 +88,7 @@ export function recordStoreEvents(): RecordedStoreEvents {
     'onPieceHashChecked',
     'onPieceLoaded',
     'onPieceLost',
+    'onPieceDamaged',
     'onDiskError',
     'onDiskRecovered',
     'onFileChanged',

@@ -8,6 +8,7 @@ import { type TestContext, test } from 'node:test'
 import { createTorrent } from '../../create/create.ts'
 import { readTorrent } from '../../session/sources.ts'
 import { HashPool } from '../../storage/io/hashing/pool.ts'
+import { IntegrityCheck } from '../../storage/io/integrity.ts'
 import { writeState } from '../../storage/sim/state.ts'
 import { copyWithUserEdit, Fixture, fileContentsByPath, singleFileTorrent } from '../fixtures/ownership.ts'
 import { PIECE_BYTES, type TestTorrent, testTorrent } from '../fixtures/seeder.ts'
@@ -20,8 +21,12 @@ function largeTorrent(): TestTorrent {
   return testTorrent('film.mkv', randomBytes(40 * PIECE_BYTES))
 }
 
-/** Returns a function that counts the bytes hashed from disk since its last call. */
+/**
+ * Returns a function that counts the bytes hashed from disk since its last call. Streams then read as peers
+ * do, without their own check for damage.
+ */
 function countHashedBytes(t: TestContext): () => number {
+  t.mock.method(IntegrityCheck.prototype, 'findFailure', async () => {})
   const { mock } = t.mock.method(HashPool.prototype, 'hash')
   return () => {
     const ranges = mock.calls.flatMap((call) => call.arguments[0]!.inputRanges)
