@@ -186,7 +186,7 @@ const ACCESS_OPTIONS = optionGroup('Access control', {
     type: countOption('changes/s', 0, 10_000_000),
     default: 40_000,
     description:
-      'Joins, completions and leaves per second above which this replica applies rate limits. Short bursts are exempt. Anonymous joins from the busiest senders then get peers but are not stored, and their other changes get no response (UDP) or a 503 (HTTP). When datagrams queue up, heavy senders are served last. 0 disables both.',
+      'Joins, completions and leaves per second above which this replica applies rate limits. Short bursts are exempt. Anonymous joins from the busiest senders then get peers but are not stored, and their other changes get no response (UDP) or a 503 (HTTP). When datagrams queue up, heavy senders are served last. 0 disables both, and the fair shares of the table and the feed.',
   },
 })
 

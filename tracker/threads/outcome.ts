@@ -5,7 +5,7 @@ import { HEAD_WORD_INDEX, WordRing } from './ring.ts'
 
 /**
  * Outcome of a change to the swarm table: it was committed and applied. The alternatives are REFUSED and
- * COMMIT_OUTCOME_UNKNOWN (docs/concepts/consistency.md, "Three outcomes").
+ * COMMIT_OUTCOME_UNKNOWN (docs/concepts/consistency.md).
  */
 export const APPLIED = 48
 /** The change was never appended to the Raft log. The client gets an error response. */

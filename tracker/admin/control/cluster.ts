@@ -104,7 +104,7 @@ export function clusterHandlers(replica: ControlledReplica): Handlers {
     throw new ConnectError(
       replica.isInStandby()
         ? `this replica is stopped: ${replica.membershipPendingReason()}`
-        : `this replica is not a cluster member yet and can only report its status: ${replica.membershipPendingReason()}`,
+        : `this replica is not a cluster member yet: ${replica.membershipPendingReason()}`,
       Code.Unavailable,
     )
   }

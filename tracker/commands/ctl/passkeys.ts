@@ -93,7 +93,7 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
     : await client.getPasskey({ name }).catch(suggestClosestName(name, () => fetchFirstPasskeys(client)))
   if (passkey?.imported === true)
     throw new ExitError(
-      `the passkey of ${sanitizeForTerminal(name)} was imported and is stored hashed, so its URLs cannot be shown; to issue a new one, revoke it and add the name again`,
+      `the passkey of ${sanitizeForTerminal(name)} was imported and is stored hashed, so its URLs cannot be shown; to change it, use passkeys import --replace`,
     )
   const status = await client.status({})
   // The status has no URLs until the HTTP port is open, so derive them here.
@@ -108,7 +108,7 @@ async function printPasskeyUrls(context: CtlContext, name: string, isNew: boolea
   else if (tiers.some(([url]) => /\.svc[.:]/.test(url!)))
     printToStderr('URLs with .svc work only inside Kubernetes; set cluster.options.public-url in the chart')
   printToStderr(
-    'only libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://',
+    'only Skep and libtorrent-based clients, such as qBittorrent, send a passkey over udp://; other clients need http://',
   )
   if (status.passkeys === PasskeyMode.OFF)
     printToStderr('passkeys are off; enable them with skep ctl settings set passkeys=required (or optional)')
