@@ -28,7 +28,7 @@ annotations:
       version: v1alpha1
       name: trackerbackups.skep.dev
       displayName: Tracker backup
-      description: A one-time or scheduled backup of a cluster to a volume
+      description: A one-time or scheduled backup of a cluster to S3 or a volume
     - kind: Torrent
       version: v1alpha1
       name: torrents.skep.dev

@@ -1,6 +1,6 @@
 {{- /*
 The TrackerCluster. Every value under cluster: that is not a chart setting is copied to the spec. Empty values are omitted so
-that the CRD defaults apply. An empty denyNetworks list is kept, because omitting it would leave the previous list active.
+that the CRD defaults apply. An empty list of a setting is kept, because omitting it would leave the previous list active.
 */ -}}
 {{- define "skep.prune" -}}
 {{- $pruned := dict -}}
@@ -11,7 +11,7 @@ that the CRD defaults apply. An empty denyNetworks list is kept, because omittin
 {{- $inner := include "skep.prune" $value | fromYaml -}}
 {{- if $inner -}}{{- $_ := set $pruned $key $inner -}}{{- end -}}
 {{- else if kindIs "slice" $value -}}
-{{- if or $value (eq $key "denyNetworks") -}}{{- $_ := set $pruned $key $value -}}{{- end -}}
+{{- if or $value (has $key (list "allowClients" "denyClients" "allowOrigins" "denyNetworks")) -}}{{- $_ := set $pruned $key $value -}}{{- end -}}
 {{- else if not (or (kindIs "invalid" $value) (and (kindIs "string" $value) (eq $value ""))) -}}
 {{- $_ := set $pruned $key $value -}}
 {{- end -}}
