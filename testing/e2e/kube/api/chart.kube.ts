@@ -98,6 +98,14 @@ describe('Helm chart', () => {
     assert.deepEqual(valueAtPath(findOnlyManifest(all, 'TrackerCluster'), 'spec.commonLabels'), { team: 'a' })
   })
 
+  test('an empty list of a setting reaches the spec, because an absent one changes nothing', async () => {
+    for (const name of ['allowClients', 'denyClients', 'allowOrigins', 'denyNetworks']) {
+      const all = await renderManifests('--set-json', `cluster.${name}=[]`)
+      assert.deepEqual(valueAtPath(findOnlyManifest(all, 'TrackerCluster'), `spec.${name}`), [], name)
+      assert.equal(valueAtPath(findOnlyManifest(standard, 'TrackerCluster'), `spec.${name}`), undefined, name)
+    }
+  })
+
   test('cluster.autoscaling.enabled switches the autoscaler, whatever its other values are', async () => {
     const autoscalingWith = async (values: string) =>
       valueAtPath(
