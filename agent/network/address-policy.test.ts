@@ -1,11 +1,14 @@
 // Tests the SSRF policy with a table of addresses and with attempts to bypass it.
 
 import assert from 'node:assert/strict'
+import { once } from 'node:events'
+import { createServer } from 'node:http'
 import { test } from 'node:test'
 import { runCases } from '@skep/testing/datadriven.ts'
 import { parseIPv4, parseIPv6 } from '@skep/wire/net/ip.ts'
 import { scopeOf } from '@skep/wire/net/scope.ts'
 import { hostPortOf, isOnOwnNetwork, maySourceAdvertisePeer, newAddressPolicy } from './address-policy.ts'
+import { openFollowingRedirects } from './fetch.ts'
 
 function makeNetwork(address: string, prefixBits: number) {
   return {
@@ -90,4 +93,34 @@ test('rejects peers whose address scope is more local than that of their source'
   assert.equal(maySourceAdvertisePeer('127.0.0.1', '127.0.0.1'), true)
   assert.equal(maySourceAdvertisePeer('127.0.0.1', '224.0.0.1'), false)
   assert.equal(maySourceAdvertisePeer('127.0.0.1', 'a.name'), false)
+})
+
+test("only a local server may redirect to the machine's own network, unless the user has named the target", async () => {
+  const policy = newAddressPolicy(['http://192.168.5.2'], undefined, undefined, () => OWN_NETWORKS)
+  const may = async (referrer: string, host: string) =>
+    (await policy.resolveAllowedAddresses({ host, port: 80 }, referrer)).ok
+  for (const referrer of ['8.8.8.8', '2001:4860::1', 'behind-proxy.example'])
+    assert.deepEqual(
+      await Promise.all(
+        ['192.168.5.1', 'fd00:5::1', '192.168.5.2', '1.1.1.1'].map((to) => may(referrer, to)),
+      ),
+      [false, false, true, true],
+    )
+  for (const referrer of ['192.168.5.3', '127.0.0.1']) assert.equal(await may(referrer, '192.168.5.1'), true)
+})
+
+test('the policy learns which server has redirected', async (t) => {
+  const server = createServer((_, response) =>
+    response.writeHead(302, { location: 'http://127.0.0.2' }).end(),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.after(() => server.close().closeAllConnections())
+  const url = `http://127.0.0.1:${server.address().port}`
+  const addressPolicy = newAddressPolicy([url])
+  const { mock } = t.mock.method(addressPolicy, 'resolveAllowedAddresses')
+  await assert.rejects(openFollowingRedirects(url, { addressPolicy, signal: t.signal }), /loopback address/)
+  assert.deepEqual(
+    mock.calls.map((call) => call.arguments[1]),
+    [undefined, '127.0.0.1'],
+  )
 })

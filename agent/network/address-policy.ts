@@ -3,8 +3,9 @@
 // (docs/agent/security.md). A host name is resolved once, and the checked address is the one that is dialed.
 //
 // Rejects loopback, link-local, private and reserved addresses. The exceptions are a host and port that the
-// user configured, and a private network that this machine is on. With a proxy, a host name is passed on
-// unresolved, so its addresses cannot be checked. Only names that are local by their form are rejected.
+// user configured, and a private network that this machine is on, unless a public server redirects there. With
+// a proxy, a host name is passed on unresolved, so its addresses cannot be checked. Only names that are local
+// by their form are rejected.
 
 import { memoize } from '@skep/runtime/intern.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'
@@ -67,14 +68,14 @@ export type AddressPolicy = {
   isAllowlisted(hostPort: HostPort): boolean
   /**
    * Returns null if the address may be dialed. Otherwise returns the reason, phrased to follow the address
-   * ("is a ...").
+   * ("is a ..."). `referrer` is the address of the server that has redirected to it.
    */
-  rejectionReason(address: string, hostPort: HostPort): string | null
+  rejectionReason(address: string, hostPort: HostPort, referrer?: string): string | null
   /**
    * Resolves the host and filters its addresses. Callers must dial these addresses. With a proxy, the only
    * address of a host name is that name.
    */
-  resolveAllowedAddresses(hostPort: HostPort): Promise<ResolveResult>
+  resolveAllowedAddresses(hostPort: HostPort, referrer?: string): Promise<ResolveResult>
 }
 
 const DEFAULT_PORT_BY_SCHEME: Readonly<Record<string, number>> = {
@@ -155,7 +156,7 @@ export function newAddressPolicy(
   addToAllowlist(allowedUrls)
   const isAllowlisted = ({ host, port }: HostPort): boolean =>
     allowedHostPorts.has(`${host.toLowerCase()} ${port}`)
-  const rejectionReason = (address: string, hostPort: HostPort): string | null => {
+  const rejectionReason: AddressPolicy['rejectionReason'] = (address, hostPort, referrer) => {
     const bytes = parseIpAddress(address)
     const scope = scopeOf(address)
     if (!isAllowlisted(hostPort) && network.isBlocked(address)) return 'is on the blocklist'
@@ -163,7 +164,8 @@ export function newAddressPolicy(
     if (scope === 'global') return null
     if (bytes !== null && isAllowlisted(hostPort)) return null
     if (scope === 'never') return 'is not a valid unicast address'
-    if (scope === 'private' && isOnOwnNetwork(address, networks())) return null
+    const mayBeNamed = referrer === undefined || maySourceAdvertisePeer(referrer, address)
+    if (scope === 'private' && mayBeNamed && isOnOwnNetwork(address, networks())) return null
     return `is a ${scope} address; allow it with ${agentOptionName('tracker')}`
   }
   return {
@@ -171,7 +173,7 @@ export function newAddressPolicy(
     addToAllowlist,
     isAllowlisted,
     rejectionReason,
-    async resolveAllowedAddresses(hostPort) {
+    async resolveAllowedAddresses(hostPort, referrer) {
       // `localhost` is loopback by definition (RFC 6761), so the rules apply to it even with a proxy.
       const isLocalhost = LOCALHOST_PATTERN.test(hostPort.host)
       const host = isLocalhost && !network.isDirect ? '127.0.0.1' : hostPort.host
@@ -185,7 +187,8 @@ export function newAddressPolicy(
             }
           : { ok: true, addresses: [host] }
       const found = parseIpAddress(host) === null ? await names(host) : [host]
-      const addresses = new Set(found.filter((address) => rejectionReason(address, hostPort) === null))
+      const reasonFor = (address: string) => rejectionReason(address, hostPort, referrer)
+      const addresses = new Set(found.filter((address) => reasonFor(address) === null))
       if (addresses.size > 0) return { ok: true, addresses: [...addresses].slice(0, MAX_ADDRESSES_PER_NAME) }
       const [first] = found
       const resolvesTo = first === hostPort.host ? '' : `resolves to ${first}, which `
@@ -194,8 +197,7 @@ export function newAddressPolicy(
         interfaceName === null
           ? ''
           : ` through ${interfaceName}; check the name and ${agentOptionName('dns-server')}`
-      const reason =
-        first === undefined ? `cannot be resolved${hint}` : `${resolvesTo}${rejectionReason(first, hostPort)}`
+      const reason = first === undefined ? `cannot be resolved${hint}` : `${resolvesTo}${reasonFor(first)}`
       return { ok: false, reason: `${hostPort.host} ${reason}`, isForbidden: first !== undefined }
     },
   }

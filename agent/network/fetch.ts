@@ -128,6 +128,7 @@ export async function openFollowingRedirects(
   // Credentials are meant for the first origin, not for one that it redirects to.
   const firstOrigin = url?.origin
   const { authorization: _, ...publicHeaders } = limits.headers ?? {}
+  let referrer: string | undefined
   for (let redirects = 0; ; redirects++) {
     if (url === null || !/^https?:$/.test(url.protocol))
       throw new FetchError('not an http:// or https:// URL')
@@ -137,7 +138,7 @@ export async function openFollowingRedirects(
       limits.httpsProxy?.covers(url) &&
       limits.addressPolicy.rejectionReason(INTERNAL_ADDRESS, hostPort) === null
         ? ({ ok: true, addresses: [hostPort.host] } as const)
-        : await limits.addressPolicy.resolveAllowedAddresses(hostPort)
+        : await limits.addressPolicy.resolveAllowedAddresses(hostPort, referrer)
     if (!resolved.ok) throw new (resolved.isForbidden ? ForbiddenAddressError : FetchError)(resolved.reason)
     const { family } = limits
     const addresses = resolved.addresses.filter(
@@ -164,6 +165,7 @@ export async function openFollowingRedirects(
     }
     if (redirects === MAX_REDIRECTS) throw new FetchError(`more than ${MAX_REDIRECTS} redirects`)
     url = URL.parse(headers.location, url.href)
+    referrer = serverAddress
     if (from.protocol === 'https:' && url?.protocol === 'http:')
       throw new FetchError(`${hostPort.host} redirects from https:// to http://`)
   }
