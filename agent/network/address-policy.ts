@@ -3,9 +3,9 @@
 // (docs/agent/security.md). A host name is resolved once, and the checked address is the one that is dialed.
 //
 // Rejects loopback, link-local, private and reserved addresses. The exceptions are a host and port that the
-// user configured, and a private network that this machine is on, unless a public server redirects there. With
-// a proxy, a host name is passed on unresolved, so its addresses cannot be checked. Only names that are local
-// by their form are rejected.
+// user configured, and a private network that this machine is on, unless a public server redirects there.
+// With a proxy, a host name is passed on unresolved, so its addresses cannot be checked. Only names that are
+// local by their form are rejected.
 
 import { memoize } from '@skep/runtime/intern.ts'
 import { agentOptionName } from '@skep/runtime/options/agent-flags.ts'

@@ -32,8 +32,8 @@ export class TlsAcceptor {
 
   /**
    * `protocols` are the ALPN protocols, best first (RFC 7301). After its address has changed, Transmission
-   * keeps using a dead HTTP/2 connection for nine minutes. gRPC clients offer only `h2`. A client that has `psk`
-   * needs no certificate.
+   * keeps using a dead HTTP/2 connection for nine minutes. gRPC clients offer only `h2`. A client that has
+   * `psk` needs no certificate.
    */
   constructor(certificate: TlsAcceptor['certificate'], protocols = ['http/1.1', 'h2'], psk?: Psk) {
     this.psk = psk
