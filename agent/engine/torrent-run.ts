@@ -206,8 +206,13 @@ export class TorrentRun extends PeerSet implements PeerOwner {
   }
 
   /** See `TorrentStore.readStoredBytes`. */
-  readStoredBytes(into: Uint8Array, at: number): Promise<number> {
-    return this.store.readStoredBytes(into, at)
+  async readStoredBytes(into: Uint8Array, at: number): Promise<number> {
+    const count = await this.store.readStoredBytes(into, at)
+    const { pieceLengthBytes } = this.store
+    const damagedAt = (this.damage?.piece ?? -1) * pieceLengthBytes
+    // The user may have restored the file.
+    if (count > 0 && at < damagedAt + pieceLengthBytes && at + count > damagedAt) this.damage = null
+    return count
   }
 
   async stop(): Promise<void> {
@@ -263,6 +268,7 @@ export class TorrentRun extends PeerSet implements PeerOwner {
       users === 0 &&
       this.isComplete &&
       diskError === null &&
+      this.damage === null &&
       !this.hasChangedFiles &&
       !this.isDoubted
     )

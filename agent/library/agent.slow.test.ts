@@ -2,6 +2,7 @@
 // @nightly
 
 import assert from 'node:assert/strict'
+import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import {
@@ -110,6 +111,28 @@ test('streams a file or a range of it while it downloads', async (t) => {
   assert.ok(range.equals(FILES['sub/b: c.bin'].subarray(500_000, 600_001)) && whole.equals(FILES['a.bin']))
   await assert.rejects(buffer(torrent.stream('missing')), /album has no file missing/)
   await assert.rejects(buffer(torrent.stream('a.bin', { start: -1 })), RangeError)
+})
+
+test('a stream fails at a piece that the disk has corrupted, and others go on', NEEDS_ROOT, async (t) => {
+  const [{ album }, disk] = [await makeFiles(t), mountExt4(t)]
+  const [copy, image] = [join(disk.path, 'album'), join(disk.path, '../image')]
+  cpSync(album, copy, { recursive: true })
+  execFileSync('sync', ['-f', disk.path])
+  await using agent = await startAgent()
+  const { torrent } = await agent.share(copy)
+  const at = readFileSync(image).indexOf(FILES['a.bin'].subarray(100, 132))
+  const writeToDisk = (byte: number): void => {
+    const input = Buffer.of(byte)
+    execFileSync('dd', [`of=${image}`, 'bs=1', `seek=${at}`, 'conv=notrunc', 'status=none'], { input })
+    execFileSync('dd', [`if=${copy}/a.bin`, 'iflag=nocache', 'count=0', 'status=none'])
+  }
+  writeToDisk(FILES['a.bin'][100] ^ 1)
+  await assert.rejects(buffer(torrent.stream('a.bin')), { code: 'impossible', message: /a\.bin, is damaged/ })
+  assert.ok((await buffer(torrent.stream('sub/b: c.bin'))).equals(FILES['sub/b: c.bin']))
+  assert.match(torrent.status.problem, /is damaged on the disk/)
+  writeToDisk(FILES['a.bin'][100])
+  assert.ok((await buffer(torrent.stream('a.bin'))).equals(FILES['a.bin']))
+  assert.equal(torrent.status.problem, null)
 })
 
 test('a v2 magnet link waits for the piece hashes if its files exist', async (t) => {

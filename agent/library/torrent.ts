@@ -316,10 +316,12 @@ export class Torrent extends EventEmitter<TorrentEvents> {
 
   /** What keeps the torrent from working, if it does not end by itself. */
   get #error(): Error | undefined {
-    const { problem, lifecycle } = this.#handle
+    const { problem, lifecycle, swarm } = this.#handle
     // The session removes one of two torrents that turn out to be the same hybrid torrent.
     if (lifecycle.isEnding) return this.#removedError()
-    if (problem === null || problem.code === 'piece-hashes') return this.#startError
+    // A damaged piece fails only the streams that reach it.
+    if (problem === null || problem.code === 'piece-hashes' || problem === swarm.run?.damage?.problem)
+      return this.#startError
     const { code, message } = problem
     // A file error has the system's code, and its cause has the path.
     if (code === 'other') return new SkepError('impossible', message)

@@ -255,8 +255,7 @@ export class TorrentStore implements MemoryConsumer {
     const result = await this.readIntact(pieces, begin, bytes).catch((reason: Error) => reason)
     // The read may have opened a file again.
     if (this.closeController.signal.aborted) await this.fileSet.close()
-    else if (typeof result === 'boolean')
-      return result && pieces.every((piece) => this.hasPiece(piece)) ? bytes.length : 0
+    else if (result === true) return pieces.every((piece) => this.hasPiece(piece)) ? bytes.length : 0
     // Only the piece with the bad sector or the bad hash fails.
     else if (pieces.length > 1)
       return await this.readStoredBytes(into.subarray(0, pieceLengthBytes - begin), at)
@@ -264,7 +263,7 @@ export class TorrentStore implements MemoryConsumer {
       // It is not repaired unasked, because it may be an edit that the file's metadata does not show.
       this.events.onPieceDamaged(first, result.message)
       throw result
-    } else this.markPieceLost(first, result.message)
+    } else if (result !== false) this.markPieceLost(first, result.message)
     return 0
   }
 
@@ -448,11 +447,11 @@ export class TorrentStore implements MemoryConsumer {
     await this.read(pieces, begin, [bytes], 'after')
     const failure = await this.integrity.findFailure(pieces)
     if (failure === undefined) return true
-    const { piece, isUnreadable } = failure
+    const { piece } = failure
     const files = layout.filesOverlappingPiece(piece)
     // A file of the piece may have been edited, moved or deleted. A new read notices that, and waits.
-    await Promise.all(files.map((file) => fileGuard.closeFileHandle(file)))
-    await this.read([piece], 0, [Buffer.alloc(isUnreadable ? layout.pieceBytes(piece) : 1)], 'after')
+    for (const file of [...files, fileGuard.ledger.partsFileIndex]) await fileGuard.closeFileHandle(file)
+    await this.read([piece], 0, [Buffer.alloc(layout.pieceBytes(piece))], 'after')
     if ((await this.integrity.findFailure([piece]))?.isUnreadable !== false || !this.hasPiece(piece))
       return false
     const path = fileGuard.ledger.pathOf(files[0]!)

@@ -14,7 +14,9 @@ const FILES_PER_CHECK = 500
 /** `isUnreadable` is false if the piece was read, and differs from its hash. */
 export type IntegrityFailure = { readonly piece: number; readonly isUnreadable: boolean }
 
-export class DamagedPieceError extends Error {}
+export class DamagedPieceError extends Error {
+  readonly code = 'impossible'
+}
 
 export class IntegrityCheck {
   private readonly options: CompletedFileCheckOptions
