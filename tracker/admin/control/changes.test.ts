@@ -7,6 +7,7 @@ import { Code } from '@connectrpc/connect'
 import { ImportCompletionsRequestSchema } from '@skep/wire/proto/gen/skep/cluster/v1/cluster_pb.js'
 import { bootstrappedTable } from '../../swarm/fixtures/bootstrap.ts'
 import { toBytes, toWords } from '../../swarm/records/record.ts'
+import { ShardRoutes } from '../../swarm/slots/ring/routes.ts'
 import * as access from '../../swarm/table/access.ts'
 import { tableLimitsForMemory } from '../../swarm/table/layout.ts'
 import { createClusterStateEditor } from './changes.ts'
@@ -71,7 +72,7 @@ test('each call of a passkey import can be repeated after any refusal', async ()
   }
 })
 
-test('an import of counts says if only a part was applied', async () => {
+test('an import of counts says if only a part was applied', async (t) => {
   const counts = Array.from({ length: MAX_COUNTS_PER_IMPORT }, (_, i) => ({
     infoHash: infoHashes(i, 1),
     completed: 1,
@@ -82,4 +83,7 @@ test('an import of counts says if only a part was applied', async () => {
     code: Code.DeadlineExceeded,
     message: /only a part of the change was applied/,
   })
+  const editor = editorThatRefuses(-1)
+  t.mock.method(ShardRoutes.prototype, 'servesInfoHash', () => editor.store.torrentCount === 0)
+  await assert.rejects(importCompletions(editor, request), /only a part .* a torrent is moving/)
 })

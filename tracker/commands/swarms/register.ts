@@ -53,7 +53,7 @@ export const REGISTER_COMMAND: Subcommand<Invocation & { readonly connection: Tr
       'Your passkey for a private tracker, or an announce URL that contains it.',
       (text) => skepPasskeyOf(text) ?? text,
     ],
-    ['--replace', "Replace an existing registration. Requires the network key or an operator token."],
+    ['--replace', 'Replace an existing registration. Requires the network key or an operator token.'],
   ],
   run: ({ connection, options }, ...files) =>
     registerFiles(connection, { port: DEFAULT_PEER_PORT, passkey: '', ...options }, files),
