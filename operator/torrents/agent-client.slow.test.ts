@@ -61,13 +61,13 @@ for (const hasCertificate of [false, true])
     assert.match((await poll(t, port, `${token}x`)).message, /it has another token/)
   })
 
-const STRANGERS = {
+const OTHER_SERVERS = {
   'plain HTTP': () => {},
   'a certificate': (server) => enableTls(server, { value: { pem } }),
   'another key': (server) => enableTls(server, null, derivePsk('other', 'agent')),
 }
 
-for (const [name, setUp] of Object.entries(STRANGERS))
+for (const [name, setUp] of Object.entries(OTHER_SERVERS))
   test(`a server with ${name} gets no request`, async (t) => {
     let requests = 0
     const server = createHttpServer().on('upgrade', (_, socket) => {
